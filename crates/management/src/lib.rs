@@ -15,6 +15,7 @@ mod caller;
 mod clients;
 mod cluster;
 mod condition;
+mod diagnosis;
 mod diagnostics;
 mod identities;
 mod integration;

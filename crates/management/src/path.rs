@@ -1,6 +1,5 @@
 //! The management API's route table: the endpoint, allowed methods and required roles of each path.
 
-use crate::integration::IntegrationEndpoint;
 use actix_http::Method;
 use rollcall_contracts::Role;
 use rollcall_http_gateway::{
@@ -85,6 +84,27 @@ pub(super) enum Endpoint {
     Resources(String),
     /// The kind and name of one resource.
     Resource(String, String),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum IntegrationEndpoint {
+    RuleTest,
+    RuleCounters,
+    SinkTest(String),
+    SourceTest(String),
+    BlockingRecords(String),
+    /// The sink and the record's position.
+    SkipRecord(String, String),
+    Resync(String),
+    SinkStatus(String),
+    SourceStatus(String),
+    DeadLetters(String),
+    RetryDeadLetters(String),
+    SourceDeadLetters(String),
+    RetrySourceDeadLetters(String),
+    Message(String),
+    Trace(String),
+    Connections(String),
 }
 
 impl Endpoint {

@@ -10,6 +10,7 @@ pub(crate) mod policies;
 pub(crate) mod policy_changes;
 pub(crate) mod policy_import;
 pub(crate) mod tokens;
+pub(crate) mod user_changes;
 pub(crate) mod user_deletion;
 pub(crate) mod user_import;
 pub(crate) mod users;

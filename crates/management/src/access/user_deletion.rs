@@ -1,6 +1,6 @@
 //! The endpoint that deletes users in batches.
 
-use super::users::user_problem;
+use super::user_changes::user_problem;
 use crate::{call::Call, condition, json_body::import_body};
 use actix_http::{Request, Response};
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! The endpoint that imports users in batches, with clear passwords or the hashes of another broker.
 
-use super::users::{check_password_length, hash_password, user_problem};
+use super::user_changes::{check_password_length, hash_password, user_problem};
 use crate::{call::Call, caller::refusal_problem, json_body::import_body, schemas::RoleName};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;

@@ -1,5 +1,6 @@
 //! Endpoints for users and their roles. Responses never contain passwords or password hashes.
 
+use super::user_changes;
 use crate::{
     call::Call,
     condition,
@@ -8,21 +9,14 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{Condition, ManagedChange, PasswordHash, Role, User, UserError};
-use rollcall_contracts::{AuthError, HashedPassword};
-use rollcall_http_gateway::{
-    error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters, response::json,
-};
+use rollcall_cluster::{ManagedChange, Role, User};
+use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use serde::{Deserialize, Serialize};
-use std::{
-    ops::Bound::{Excluded, Unbounded},
-    pin::pin,
-};
+use std::ops::Bound::{Excluded, Unbounded};
 use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
-const PASSWORD_BYTES_MAX: usize = 1_024;
 const PARAMETERS: &[&str] = &["after", "limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are after and limit";
 const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
@@ -137,30 +131,14 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
     }
     let present = call.read_state(|state| state.user(&username).map(|user| user.role))?;
     let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
-    let mut keys = None;
-    let change = match (given.password, given.role, present) {
+    match (given.password, given.role, present) {
         (Some(password), role, present) => {
-            // Validate the user first, because hashing is expensive.
-            let user = |password_hash| User {
-                username: username.clone(),
-                password_hash,
-                role: role.or(present).unwrap_or_default(),
-            };
-            user("$".to_owned()).validate().map_err(user_problem)?;
-            let hashed = hash_password(call, password).await?;
-            keys = scram_keys_change(&username, &hashed);
-            ManagedChange::PutUser(user(hashed.hash))
+            user_changes::put(call, only_if, &username, role.or(present).unwrap_or_default(), password).await?;
         }
-        (None, Some(role), Some(_)) => {
-            let user = User { username: username.clone(), password_hash: "$".to_owned(), role };
-            user.validate().map_err(user_problem)?;
-            ManagedChange::SetUserRole { username: user.username, role }
-        }
+        (None, Some(role), Some(_)) => user_changes::set_role(call, only_if, &username, role).await?,
         (None, _, None) => return Err(Problem::invalid("invalid_user", "a new user needs a password")),
         (None, None, Some(_)) => return Err(Problem::bad_json(BODY_ERROR)),
-    };
-    call.submit_change(only_if, change).await?;
-    store_scram_keys(call, keys).await?;
+    }
     object_response(call, request, status, &username)
 }
 
@@ -179,12 +157,7 @@ pub(crate) async fn set_password(
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
     let GivenPassword { password } = body(request, PASSWORD_BODY_ERROR).await?;
-    call.read_state(|state| state.user(&username).map(|_| ()))?.ok_or(Problem::NO_SUCH_USER)?;
-    let hashed = hash_password(call, password).await?;
-    let keys = scram_keys_change(&username, &hashed);
-    let password_hash = PasswordHash(hashed.hash);
-    call.submit_change(only_if, ManagedChange::SetUserPassword { username, password_hash }).await?;
-    store_scram_keys(call, keys).await?;
+    user_changes::set_password(call, only_if, username, password).await?;
     Ok(condition::no_content())
 }
 
@@ -203,49 +176,4 @@ pub(crate) async fn delete(
     let only_if = condition::from_request(request)?;
     call.submit_change(only_if, ManagedChange::DeleteUser { username }).await?;
     Ok(condition::no_content())
-}
-
-/// Returns the change that stores the SCRAM-SHA-256 keys for a new password, or `None` if no keys were derived.
-fn scram_keys_change(username: &str, hashed: &HashedPassword) -> Option<ManagedChange> {
-    let (username, password_hash) = (username.to_owned(), PasswordHash(hashed.hash.clone()));
-    hashed.scram_keys.clone().map(|keys| ManagedChange::SetScramKeys { username, password_hash, keys })
-}
-
-async fn store_scram_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Problem> {
-    match keys {
-        // A failed precondition means that the password was changed again in the meantime, so these SCRAM keys are no
-        // longer needed.
-        Some(change) => match call.submit_change(Condition::Always, change).await {
-            Err(problem) if problem == Problem::PRECONDITION_FAILED => Ok(()),
-            outcome => outcome,
-        },
-        None => Ok(()),
-    }
-}
-
-pub(super) fn check_password_length(password: &str) -> Result<(), Problem> {
-    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-        return Err(Problem::invalid("invalid_password", "a password must be 1 to 1024 bytes long"));
-    }
-    Ok(())
-}
-
-pub(super) async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
-    check_password_length(&password)?;
-    let future = pin!(call.deps.access.hash_password(password));
-    let unavailable = Problem::from(AuthError::Busy);
-    InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|_| unavailable)
-}
-
-pub(super) fn user_problem(error: UserError) -> Problem {
-    let detail = match error {
-        UserError::EmptyName => "the user name must not be empty",
-        UserError::NameTooLong => "a user name must be at most 256 bytes long",
-        UserError::InvalidName => "a user name must not contain a control character, or start with token: or key:",
-        UserError::ColonNeedsClientRole => {
-            "a user whose name contains a colon can use only MQTT, and must have the role client"
-        }
-        UserError::InvalidHash => "the password cannot be stored",
-    };
-    Problem::invalid("invalid_user", detail)
 }

@@ -1,13 +1,13 @@
 //! The endpoint that gathers everything known about one client.
 
 use super::{
-    findings::{Finding, add_disconnect, add_suspensions, add_unsupported_filter, findings, is_superseded},
     queue::{self, Queue},
     unix_ms,
 };
 use crate::{
     call::Call,
     clients::path_client_id,
+    diagnosis::findings::{Finding, diagnose},
     messaging::{sessions::Session, subscriptions::Subscription, will::Will},
     node_names::NodeNames,
     refusals::RefusalResponse,
@@ -133,14 +133,9 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
     let names = NodeNames::new(call);
     unavailable.extend(names.missing(refusals.unresponsive_nodes.iter().chain(&activity.unresponsive_nodes)));
 
-    let records =
-        refusals.refusals.iter().map(|(_, record)| record).filter(|record| !is_superseded(record, &subscriptions));
-    let mut findings = findings(records, &activity, session.as_ref(), unix_ms());
-    if let Some(facts) = presence.as_ref().and_then(|presence| Some(&presence.client.as_ref()?.facts)) {
-        add_disconnect(&mut findings, facts.ended, facts.since.0);
-    }
-    add_unsupported_filter(&mut findings, &subscriptions);
-    add_suspensions(&mut findings, &subscriptions);
+    let known = presence.as_ref().and_then(|presence| presence.client.as_ref());
+    let records = refusals.refusals.iter().map(|(_, record)| record);
+    let findings = diagnose(known, records, &activity, session.as_ref(), &subscriptions, unix_ms());
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
     let connection = open.map(|(node, record)| OpenConnection::new(names.node_name(*node), record));
     let connections = activity.connections.into_iter();

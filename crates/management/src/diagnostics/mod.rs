@@ -1,7 +1,6 @@
 //! Management endpoints that show what a client does and what is wrong with it.
 
 pub(super) mod details;
-mod findings;
 mod live_stream;
 pub(super) mod packet_trace;
 pub(super) mod queue;

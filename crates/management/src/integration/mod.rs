@@ -1,6 +1,7 @@
 //! The endpoints of data integration, apart from the settings, which are resources.
 
 pub(super) mod blocking;
+pub(super) mod connection_test;
 pub(super) mod history;
 pub(super) mod resync;
 pub(super) mod rules;
@@ -8,7 +9,7 @@ pub(super) mod source_dead_letters;
 pub(super) mod status;
 pub(super) mod trace;
 
-use crate::{call::Call, messaging::message::MessageResponse, resources::connection_test};
+use crate::{call::Call, messaging::message::MessageResponse, path::IntegrationEndpoint};
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::{AuditAction, ClusterState};
@@ -22,27 +23,6 @@ use utoipa::ToSchema;
 const LIMIT_DEFAULT: u64 = 100;
 const LIMIT_MAX: u64 = 1_000;
 const AUDIT_FORMAT: u8 = 8;
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum IntegrationEndpoint {
-    RuleTest,
-    RuleCounters,
-    SinkTest(String),
-    SourceTest(String),
-    BlockingRecords(String),
-    /// The sink and the record's position.
-    SkipRecord(String, String),
-    Resync(String),
-    SinkStatus(String),
-    SourceStatus(String),
-    DeadLetters(String),
-    RetryDeadLetters(String),
-    SourceDeadLetters(String),
-    RetrySourceDeadLetters(String),
-    Message(String),
-    Trace(String),
-    Connections(String),
-}
 
 pub(super) async fn dispatch(
     call: &Call<'_>,

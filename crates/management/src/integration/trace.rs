@@ -1,11 +1,9 @@
 //! Shows who received a message from the history, and why a client did not.
 
 use super::{RecordResponse, history, run};
-use crate::call::Call;
+use crate::{call::Call, diagnosis::delivery::explain};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{ControlError, MessageFields, filter_matches};
-use rollcall_expression::Condition;
 use rollcall_http_gateway::{
     error_response::Problem,
     in_runtime::InRuntime,
@@ -13,12 +11,10 @@ use rollcall_http_gateway::{
     response::json,
 };
 use rollcall_resources::integration::{TraceEvent, TraceStep};
-use rollcall_types::{ClientId, QoS, Record, Subscription, split_shared};
+use rollcall_types::ClientId;
 use serde::Serialize;
 use std::{collections::BTreeMap, pin::pin};
 use utoipa::ToSchema;
-
-type Check<'a> = &'a dyn Fn(&Subscription) -> bool;
 
 #[derive(Serialize, ToSchema)]
 struct Trace {
@@ -106,7 +102,7 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
     }
     let mut recipients: Vec<_> = by_client.into_iter().map(recipient).collect();
     if let Some(client_id) = only.filter(|_| recipients.is_empty()) {
-        let future = pin!(explain(call, &record, &client_id));
+        let future = pin!(explain(&*call.deps.clients, &record, &client_id, call.worker.queue_qos_0));
         let reason = Some(InRuntime { runtime: &call.deps.runtime, future }.await?);
         recipients.push(Recipient { client_id: client_id.to_string(), result: "not_sent", reason, steps: Vec::new() });
     }
@@ -114,47 +110,4 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
         StatusCode::OK,
         &Trace { message: record.into(), recipients, unanswered: silent.into_values().collect(), incomplete },
     ))
-}
-
-/// Returns the reason that the client's current session gives for a message that no node has sent to it.
-async fn explain(call: &Call<'_>, record: &Record, client_id: &ClientId) -> Result<&'static str, Problem> {
-    let states = match call.deps.clients.subscription_states(client_id).await {
-        Err(ControlError::NoSession | ControlError::NotConnected) => return Ok("no_session"),
-        states => states?,
-    };
-    let mut subscriptions: Vec<_> = states.iter().map(|state| state.subscription.clone()).collect();
-    let is_active =
-        |one: &Subscription| states.iter().any(|state| state.subscription == *one && state.suspension.is_none());
-    let fields = MessageFields::new(&record.message, Some(&record.client_id));
-    let topics = |one: &Subscription| {
-        filter_matches(split_shared(&one.filter).map_or(&one.filter, |(_, rest)| rest), &record.message.topic)
-    };
-    let passes = |one: &Subscription| {
-        one.condition.as_deref().is_none_or(|text| Condition::parse(text).is_ok_and(|it| it.is_true(&fields)))
-    };
-    let checks: [(&str, Check<'_>); 4] = [
-        ("no_matching_subscription", &topics),
-        ("subscription_suspended", &is_active),
-        ("condition_not_met", &passes),
-        ("no_local", &|one| !one.no_local || *client_id != record.client_id),
-    ];
-    for (reason, check) in checks {
-        subscriptions.retain(check);
-        if subscriptions.is_empty() {
-            return Ok(reason);
-        }
-    }
-    let session = match call.deps.clients.persistent_session(client_id).await {
-        Err(ControlError::NoSession) => None,
-        session => Some(session?),
-    };
-    let is_stored =
-        call.worker.queue_qos_0 || subscriptions.iter().any(|one| one.qos.min(record.message.qos) > QoS::AtMostOnce);
-    Ok(match session {
-        _ if subscriptions.iter().all(|one| split_shared(&one.filter).is_some()) => "shared_subscription",
-        Some(session) if !is_stored && session.expires_in_ms.is_some() => "qos_0_not_stored",
-        Some(session) if is_stored && session.dropped_messages > 0 => "queue_overflowed",
-        Some(session) if is_stored && session.queued_messages > 0 => "waiting_in_session",
-        _ => "subscribed_later_or_expired",
-    })
 }

@@ -1,12 +1,11 @@
 //! The HTTP endpoints of replicated resources. One set of handlers serves every kind; `operations` has the rules.
 
-pub(super) mod connection_test;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
 mod new_kind_test;
 pub(super) mod openapi;
-mod operations;
-mod problems;
+pub(crate) mod operations;
+pub(crate) mod problems;
 mod unique_keys;
 pub(super) mod warning;
 
@@ -148,7 +147,7 @@ fn take_dry_run(body: &mut Value) -> bool {
     dry_run
 }
 
-async fn read_json(request: &mut Request, kind: &DynResourceKind) -> Result<Value, DetailedProblem> {
+pub(crate) async fn read_json(request: &mut Request, kind: &DynResourceKind) -> Result<Value, DetailedProblem> {
     let bytes_max = kind.body_bytes_max.saturating_mul(REQUEST_SIZE_FACTOR);
     let bytes = body::read(request, bytes_max, Problem::JSON_BODY_TOO_LARGE).await.map_err(|problem| {
         match problem == Problem::JSON_BODY_TOO_LARGE {

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 
 /// A resource without its secrets. [`ResourceOperations::put`] accepts its JSON unchanged.
 #[derive(Serialize, Debug)]
-pub(super) struct ResourceView {
+pub(crate) struct ResourceView {
     name: String,
     /// Orders the resources of a kind by their last change.
     revision: u64,
@@ -24,13 +24,13 @@ pub(super) struct ResourceView {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<WarningResponse>,
     #[serde(skip)]
-    pub(super) tag: u64,
+    pub(crate) tag: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct Written {
-    pub(super) is_new: bool,
-    pub(super) resource: ResourceView,
+pub(crate) struct Written {
+    pub(crate) is_new: bool,
+    pub(crate) resource: ResourceView,
 }
 
 struct PreparedPut {
@@ -43,7 +43,7 @@ struct PreparedPut {
 
 /// Why an operation failed. Nothing was changed, except possibly after `NoQuorum`.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum ResourceError {
+pub(crate) enum ResourceError {
     RoleTooLow,
     Invalid(InvalidResource),
     /// The cluster has not adopted the format version that the change needs.
@@ -53,30 +53,30 @@ pub(super) enum ResourceError {
 }
 
 /// The operations of one caller on one kind.
-pub(super) struct ResourceOperations<'a> {
-    pub(super) kind: &'a DynResourceKind,
-    pub(super) access: &'a dyn AccessControl,
-    pub(super) caller: &'a Account,
+pub(crate) struct ResourceOperations<'a> {
+    pub(crate) kind: &'a DynResourceKind,
+    pub(crate) access: &'a dyn AccessControl,
+    pub(crate) caller: &'a Account,
     /// The caller's network address, for the audit log.
-    pub(super) source: &'a str,
+    pub(crate) source: &'a str,
 }
 
 impl ResourceOperations<'_> {
     /// Returns all resources, sorted by name.
-    pub(super) fn list(&self) -> Result<Vec<ResourceView>, ResourceError> {
+    pub(crate) fn list(&self) -> Result<Vec<ResourceView>, ResourceError> {
         self.require(self.kind.read_role)?;
         let set = self.read(|state| state.resources().of_kind(self.kind.path).cloned())?.unwrap_or_default();
         let snapshot = self.snapshot()?;
         Ok(set.by_name().iter().map(|(name, stored)| self.view(name, stored, &snapshot)).collect())
     }
 
-    pub(super) fn get(&self, name: &str) -> Result<ResourceView, ResourceError> {
+    pub(crate) fn get(&self, name: &str) -> Result<ResourceView, ResourceError> {
         self.require(self.kind.read_role)?;
         self.current_view(name)
     }
 
     /// Creates or replaces a resource. On success it is in effect on this node.
-    pub(super) async fn put(&self, name: &str, body: Value, only_if: Condition) -> Result<Written, ResourceError> {
+    pub(crate) async fn put(&self, name: &str, body: Value, only_if: Condition) -> Result<Written, ResourceError> {
         let PreparedPut { put, only_if, is_new, warning } = self.prepare_put(name, body, only_if)?;
         self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
         let mut resource = self.current_view(name)?;
@@ -88,12 +88,12 @@ impl ResourceOperations<'_> {
     }
 
     /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.
-    pub(super) fn validate_put(&self, name: &str, body: Value, only_if: Condition) -> Result<(), ResourceError> {
+    pub(crate) fn validate_put(&self, name: &str, body: Value, only_if: Condition) -> Result<(), ResourceError> {
         self.require_format(self.prepare_put(name, body, only_if)?.put.content.format)
     }
 
     /// Returns what [`Self::put`] would store, including the secrets that it would keep, and a warning about any others.
-    pub(super) fn preview_put(
+    pub(crate) fn preview_put(
         &self,
         name: &str,
         body: Value,
@@ -132,7 +132,7 @@ impl ResourceOperations<'_> {
         Ok(PreparedPut { put, only_if, is_new: stored.is_none(), warning })
     }
 
-    pub(super) async fn delete(&self, name: &str, only_if: Condition) -> Result<(), ResourceError> {
+    pub(crate) async fn delete(&self, name: &str, only_if: Condition) -> Result<(), ResourceError> {
         self.require(self.kind.write_role)?;
         // No resource has an invalid name, so keep it out of the log.
         validate_resource_name(name).map_err(|_| ResourceError::Refused(ClusterRefusal::UnknownResource))?;

@@ -11,7 +11,7 @@ use rollcall_resources::DynResourceKind;
 /// The maximum length of a detail, which may quote a name or a field of the request.
 const DETAIL_BYTES_MAX: usize = 1024;
 
-pub(super) const INVALID_RESOURCE: Problem = Problem::invalid("invalid_resource", "the resource is invalid");
+pub(crate) const INVALID_RESOURCE: Problem = Problem::invalid("invalid_resource", "the resource is invalid");
 const UNKNOWN_RESOURCE: Problem =
     Problem::new(StatusCode::NOT_FOUND, "unknown_resource", "there is no resource with this name");
 const RESOURCE_IN_USE: Problem =
@@ -20,7 +20,7 @@ const USED_RESOURCE_MISSING: Problem =
     Problem::new(StatusCode::CONFLICT, "used_resource_missing", "this resource uses one that does not exist");
 
 /// A [`Problem`] whose static detail may be replaced.
-pub(super) struct DetailedProblem {
+pub(crate) struct DetailedProblem {
     problem: Problem,
     detail: Option<String>,
 }
@@ -32,11 +32,11 @@ impl From<Problem> for DetailedProblem {
 }
 
 impl DetailedProblem {
-    pub(super) fn new(problem: Problem, detail: String) -> Self {
+    pub(crate) fn new(problem: Problem, detail: String) -> Self {
         DetailedProblem { problem, detail: Some(shorten(detail)) }
     }
 
-    pub(super) fn of(error: ResourceError, kind: &DynResourceKind, name: &str) -> Self {
+    pub(crate) fn of(error: ResourceError, kind: &DynResourceKind, name: &str) -> Self {
         let DynResourceKind { singular, path, .. } = kind;
         let (problem, detail) = match error {
             ResourceError::RoleTooLow => return Problem::ROLE_TOO_LOW.into(),
@@ -71,7 +71,7 @@ impl DetailedProblem {
         DetailedProblem::new(problem, detail)
     }
 
-    pub(super) fn response(&self) -> Response<Bytes> {
+    pub(crate) fn response(&self) -> Response<Bytes> {
         match &self.detail {
             Some(detail) => self.problem.response_with_detail(detail),
             None => self.problem.response(),

@@ -1,11 +1,14 @@
 //! The endpoints that test the connection of a sink or source before it is saved.
 
-use super::{
-    operations::ResourceOperations,
-    problems::{DetailedProblem, INVALID_RESOURCE},
-    read_json,
+use crate::{
+    call::Call,
+    integration,
+    resources::{
+        operations::ResourceOperations,
+        problems::{DetailedProblem, INVALID_RESOURCE},
+        read_json,
+    },
 };
-use crate::{call::Call, integration};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;

@@ -1,7 +1,8 @@
 //! Derives what is wrong with a client from its denials, connections and session.
 
 use rollcall_contracts::{
-    ClientActivity, ConnectionRecord, PersistentSession, RefusalRecord, RefusedAction, SubscriptionState, filter_advice,
+    ClientActivity, ConnectionRecord, KnownClient, PersistentSession, RefusalRecord, RefusedAction, SubscriptionState,
+    filter_advice,
 };
 use rollcall_types::DisconnectReason;
 use serde::Serialize;
@@ -16,7 +17,7 @@ const TAKEOVER_WINDOW_MINUTES: u64 = 10;
 const QUEUE_FULL: &str = "queue_full";
 
 #[derive(Serialize, ToSchema, PartialEq, Eq, Debug)]
-pub(super) struct Finding {
+pub(crate) struct Finding {
     /// A stable name, such as `bad_credentials`, `publish_denied`, `queue_full` or `no_subscriber`.
     cause: String,
     message: String,
@@ -24,8 +25,27 @@ pub(super) struct Finding {
     at: Option<u64>,
 }
 
+/// Applies all rules to what is known about one client.
+pub(crate) fn diagnose<'a>(
+    client: Option<&KnownClient>,
+    refusals: impl Iterator<Item = &'a RefusalRecord>,
+    activity: &ClientActivity,
+    session: Option<&PersistentSession>,
+    subscriptions: &[SubscriptionState],
+    now_ms: u64,
+) -> Vec<Finding> {
+    let refusals = refusals.filter(|record| !is_superseded(record, subscriptions));
+    let mut found = findings(refusals, activity, session, now_ms);
+    if let Some(client) = client {
+        add_disconnect(&mut found, client.facts.ended, client.facts.since.0);
+    }
+    add_unsupported_filter(&mut found, subscriptions);
+    add_suspensions(&mut found, subscriptions);
+    found
+}
+
 /// Returns the findings newest first. Those without a time describe the current state and come first.
-pub(super) fn findings<'a>(
+fn findings<'a>(
     refusals: impl Iterator<Item = &'a RefusalRecord>,
     activity: &ClientActivity,
     session: Option<&PersistentSession>,
@@ -48,7 +68,7 @@ pub(super) fn findings<'a>(
 }
 
 /// Adds why an offline client's last connection ended, unless that was normal or is recorded as a denial.
-pub(super) fn add_disconnect(findings: &mut Vec<Finding>, reason: Option<DisconnectReason>, at_ms: u64) {
+fn add_disconnect(findings: &mut Vec<Finding>, reason: Option<DisconnectReason>, at_ms: u64) {
     let Some(reason) = reason else { return };
     let cause = match reason {
         DisconnectReason::KeepaliveTimeout => "it sent no packet within 1.5 times its keep-alive",
@@ -66,13 +86,13 @@ pub(super) fn add_disconnect(findings: &mut Vec<Finding>, reason: Option<Disconn
 }
 
 /// Returns true if the record denied a subscription that the session has. Its current state is more accurate.
-pub(super) fn is_superseded(RefusalRecord { detail, .. }: &RefusalRecord, subscriptions: &[SubscriptionState]) -> bool {
+fn is_superseded(RefusalRecord { detail, .. }: &RefusalRecord, subscriptions: &[SubscriptionState]) -> bool {
     detail.code == "subscribe_denied"
         && subscriptions.iter().any(|one| detail.topic.as_ref() == Some(&one.subscription.filter))
 }
 
 /// Adds one finding for all suspended subscriptions.
-pub(super) fn add_suspensions(findings: &mut Vec<Finding>, subscriptions: &[SubscriptionState]) {
+fn add_suspensions(findings: &mut Vec<Finding>, subscriptions: &[SubscriptionState]) {
     let mut reasons = subscriptions.iter().filter_map(|one| one.suspension.as_ref());
     let Some(first) = reasons.next() else { return };
     let message = match reasons.count() + 1 {
@@ -85,7 +105,7 @@ pub(super) fn add_suspensions(findings: &mut Vec<Finding>, subscriptions: &[Subs
 }
 
 /// Adds a finding for the first subscription whose filter has a meaning only in other brokers.
-pub(super) fn add_unsupported_filter(findings: &mut Vec<Finding>, subscriptions: &[SubscriptionState]) {
+fn add_unsupported_filter(findings: &mut Vec<Finding>, subscriptions: &[SubscriptionState]) {
     let mut filters = subscriptions.iter().map(|one| &one.subscription.filter);
     let Some((filter, advice)) = filters.find_map(|filter| Some((filter, filter_advice(filter)?))) else { return };
     let message = format!("The subscription to {filter:?} will probably stay empty: {advice}.");
