@@ -18,6 +18,8 @@ mod block_rules;
 mod certificates;
 mod clients;
 mod cluster;
+#[cfg(test)]
+mod compatibility_test;
 mod conversions;
 mod diagnostics;
 mod explain;
