@@ -9,8 +9,10 @@ pub mod integration;
 mod kinds;
 mod resource;
 
-// A glob, so that a new kind needs no line here.
-pub use kinds::*;
+pub use kinds::{
+    AccessKeyKind, AutoSubscriptionRuleKind, EnhancementRuleKind, HistoryKind, RESOURCE_KINDS, RuleKind, SinkKind,
+    SourceKind, TdmqAttributesKind, UserLimitKind,
+};
 pub use resource::{
     CompiledResource, DynResourceKind, InvalidResource, KeptSecrets, RESOURCE_NAME_CHARS_MAX, RedactedField,
     ResourceCatalog, ResourceKind, ResourceSnapshot, ResourceWarning, ResourceWrite, decode_json,

@@ -3,9 +3,10 @@
 mod admin;
 mod connector;
 mod credentials;
+pub(crate) mod kinds;
 mod record;
 mod record_fields;
-pub(crate) mod redaction;
+mod redaction;
 mod request_template;
 mod rule;
 mod rule_fields;
@@ -14,7 +15,7 @@ mod source_dead_letter;
 mod source_settings;
 mod targets;
 mod template;
-pub(crate) mod warnings;
+mod warnings;
 
 pub use admin::{
     BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorSettings, DeadLetterAction, HistoryQuery,

@@ -1,28 +1,39 @@
 //! Registers the kinds of resources.
 
+mod access_keys;
+mod auto_subscription_rules;
+mod enhancement_rules;
+mod history;
+mod tdmq_attributes;
+mod user_limits;
+
+pub use crate::integration::kinds::{rules::RuleKind, sinks::SinkKind, sources::SourceKind};
+pub use access_keys::AccessKeyKind;
+pub use auto_subscription_rules::AutoSubscriptionRuleKind;
+pub use enhancement_rules::EnhancementRuleKind;
+pub use history::HistoryKind;
+pub use tdmq_attributes::TdmqAttributesKind;
+pub use user_limits::UserLimitKind;
+
 use crate::DynResourceKind;
 
-/// Declares each kind's module, exports its type from the crate, and lists it in [`RESOURCE_KINDS`].
-macro_rules! register {
-    ($($module:ident::$kind:ident,)*) => {
-        $(
-            mod $module;
-            pub use $module::$kind;
-        )*
+/// All kinds that the management API serves.
+pub static RESOURCE_KINDS: &[DynResourceKind] = &[
+    DynResourceKind::of::<AccessKeyKind>(),
+    DynResourceKind::of::<AutoSubscriptionRuleKind>(),
+    DynResourceKind::of::<EnhancementRuleKind>(),
+    DynResourceKind::of::<HistoryKind>(),
+    DynResourceKind::of::<RuleKind>(),
+    DynResourceKind::of::<SinkKind>(),
+    DynResourceKind::of::<SourceKind>(),
+    DynResourceKind::of::<TdmqAttributesKind>(),
+    DynResourceKind::of::<UserLimitKind>(),
+];
 
-        /// All kinds that the management API serves.
-        pub static RESOURCE_KINDS: &[DynResourceKind] = &[$(DynResourceKind::of::<$kind>()),*];
-    };
-}
-
-register! {
-    access_keys::AccessKeyKind,
-    auto_subscription_rules::AutoSubscriptionRuleKind,
-    enhancement_rules::EnhancementRuleKind,
-    history::HistoryKind,
-    rules::RuleKind,
-    sinks::SinkKind,
-    sources::SourceKind,
-    tdmq_attributes::TdmqAttributesKind,
-    user_limits::UserLimitKind,
+impl DynResourceKind {
+    /// Returns the registered kind with this path.
+    #[must_use]
+    pub fn find(path: &str) -> Option<&'static DynResourceKind> {
+        RESOURCE_KINDS.iter().find(|kind| kind.path == path)
+    }
 }

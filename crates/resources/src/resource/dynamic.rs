@@ -53,12 +53,6 @@ impl DynResourceKind {
         }
     }
 
-    /// Returns the registered kind with this path.
-    #[must_use]
-    pub fn find(path: &str) -> Option<&'static DynResourceKind> {
-        crate::RESOURCE_KINDS.iter().find(|kind| kind.path == path)
-    }
-
     /// Validates a body and returns what to store, with all defaults filled in.
     pub fn validate(&self, body: &Value) -> Result<ResourceContent, InvalidResource> {
         (self.normalize)(body)

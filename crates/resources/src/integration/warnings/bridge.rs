@@ -1,7 +1,7 @@
 //! Warns about an MQTT sink that does less than a bridge does.
 
 use crate::integration::{CompiledSink, CompiledSource, MqttVersion, SinkTarget, SourceTarget};
-use crate::{ResourceSnapshot, ResourceWarning, SourceKind};
+use crate::{ResourceSnapshot, ResourceWarning, integration::kinds::sources::SourceKind};
 
 pub(super) fn of_sink(name: &str, sink: &CompiledSink, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
     let SinkTarget::Mqtt(mqtt) = &sink.target else { return Vec::new() };

@@ -1,7 +1,10 @@
 //! Warns about sinks and sources that use the same client id or consumer group at the same server.
 
 use crate::integration::{CompiledSink, CompiledSource, SinkTarget, SourceTarget};
-use crate::{ResourceSnapshot, ResourceWarning, SinkKind, SourceKind};
+use crate::{
+    ResourceSnapshot, ResourceWarning,
+    integration::kinds::{sinks::SinkKind, sources::SourceKind},
+};
 use rollcall_types::InboxGroup;
 
 const CLIENT_ID: &str = "client_id";

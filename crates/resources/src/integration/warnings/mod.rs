@@ -12,7 +12,10 @@ use super::{
     CompiledRule, CompiledSink, RuleSettings, SinkSettings, SinkTarget, SourceSettings, SourceTarget,
     TargetSettings as _,
 };
-use crate::{ResourceSnapshot, ResourceWarning, RuleKind, SinkKind};
+use crate::{
+    ResourceSnapshot, ResourceWarning,
+    integration::kinds::{rules::RuleKind, sinks::SinkKind},
+};
 use serde_json::{Value, json};
 
 /// The settings of a connection, which are never templates.

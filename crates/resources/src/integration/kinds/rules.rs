@@ -1,7 +1,7 @@
 //! Defines rules as a kind of resource.
 
 use crate::integration::{CompiledRule, RuleSettings, warnings};
-use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, SinkKind};
+use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, integration::kinds::sinks::SinkKind};
 use rollcall_cluster::ResourceKey;
 use serde_json::{Value, json};
 

@@ -4,7 +4,8 @@ use crate::integration::{
     BRIDGE_FORMAT, CompiledSink, MqttSinkSettings, SinkSettings, SinkTarget, redaction, warnings,
 };
 use crate::{
-    InvalidResource, RedactedField, ResourceKind, ResourceSnapshot, ResourceWarning, ResourceWrite, SourceKind,
+    InvalidResource, RedactedField, ResourceKind, ResourceSnapshot, ResourceWarning, ResourceWrite,
+    integration::kinds::sources::SourceKind,
 };
 use rollcall_cluster::{RESOURCES_FORMAT, ResourceKey};
 use serde_json::{Map, Value, json};
