@@ -8,9 +8,7 @@
 
 #![forbid(unsafe_code)]
 
-mod access;
 mod accounts;
-mod chain;
 mod config;
 mod credentials;
 mod failure_limit;
@@ -21,18 +19,20 @@ mod last_second;
 mod metrics;
 mod rate;
 mod scram;
+mod scram_keys;
 mod verifiers;
 
 pub use accounts::UserSource;
-pub use chain::ChainEntry;
 pub use config::{AdmissionConfig, ClientIdBinding};
 pub use credentials::api_token::{TOKEN_PREFIX, issue_token};
 pub use credentials::password::{HASH_LANES, HASH_MEMORY_KIB, HASH_PASSES, HashError, hash_password};
 pub use credentials::secret_proof::prove_secret;
 pub use credentials::upgrade::{PendingUpgrade, QUEUED_UPGRADES_MAX, UpgradeQueue};
 pub use gate::Admission;
+pub use gate::chain::ChainEntry;
 pub use rate::Share;
-pub use scram::{ScramSha256, derive_scram_keys};
+pub use scram::ScramSha256;
+pub use scram_keys::derive_scram_keys;
 pub use verifiers::{
     Verifiers,
     key::{VERIFIER_SECRET_BYTES_MIN, VerifierKey, VerifierKeyPlan, VerifierSecrets},

@@ -6,6 +6,10 @@ use std::{
     sync::Arc,
 };
 
+const ARCHIVE_HINT: &str = "this is a compressed archive. An EMQX 5 export stores its users in Erlang's \
+    binary format, which cannot be imported. Write them to a CSV file with the columns user_id, password_hash, salt \
+    and is_superuser; the page \"Coming from EMQX\" has the `emqx eval` command for that";
+
 /// Access to the file system. An error states the cause, without the path.
 pub trait Files {
     fn read(&self, path: &Path) -> Result<Vec<u8>, String>;
@@ -26,7 +30,7 @@ impl TextFile {
         let name = path.display().to_string();
         let bytes = files.read(path).map_err(|why| format!("cannot read {name}: {why}"))?;
         let text = match bytes.as_slice() {
-            [0x1F, 0x8B, ..] => Err(crate::emqx::ARCHIVE_HINT.to_owned()),
+            [0x1F, 0x8B, ..] => Err(ARCHIVE_HINT.to_owned()),
             [b'P', b'K', 3, 4, ..] | [0xD0, 0xCF, 0x11, 0xE0, ..] => {
                 Err("this is a spreadsheet or a ZIP archive; save it as CSV, or unpack it".to_owned())
             }

@@ -1,7 +1,8 @@
 //! What an import will create.
 
-use crate::{Location, Report, users::NewUser};
+use crate::{Location, Report};
 use rollcall_cluster::{Action, Effect, Policy};
+use rollcall_passwords::ForeignHash;
 use serde_json::Value;
 use std::collections::HashSet;
 
@@ -26,6 +27,25 @@ pub struct FallbackBridges {
     pub resources: Vec<Resource>,
     /// The findings in addition to the plan's.
     pub report: Report,
+}
+
+/// No `Debug`, because this type holds a password.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credential {
+    Hash(ForeignHash),
+    Clear(String),
+}
+
+pub struct NewUser {
+    pub at: Location,
+    pub name: String,
+    pub credential: Credential,
+}
+
+impl NewUser {
+    pub(crate) fn clear_password(&self) -> Option<&str> {
+        if let Credential::Clear(password) = &self.credential { Some(password.as_str()) } else { None }
+    }
 }
 
 /// A sink, rule or source.

@@ -1,5 +1,7 @@
 //! The users of an import, and CSV lists of users.
 
+pub use crate::plan::{Credential, NewUser};
+
 use crate::{Files, Location, Plan, Report, TextFile, hashes};
 use rollcall_cluster::{Role, User};
 use rollcall_passwords::ForeignHash;
@@ -9,25 +11,6 @@ use std::{collections::HashMap, path::Path};
 pub(crate) const NAME_COLUMNS: &[&str] = &["username", "user", "userid", "login", "name"];
 /// The server hashes a clear password with Argon2id, which is too slow for more than this many.
 const CLEAR_PASSWORDS_MAX: usize = 1000;
-
-/// No `Debug`, because this type holds a password.
-#[derive(Clone, PartialEq, Eq)]
-pub enum Credential {
-    Hash(ForeignHash),
-    Clear(String),
-}
-
-pub struct NewUser {
-    pub at: Location,
-    pub name: String,
-    pub credential: Credential,
-}
-
-impl NewUser {
-    fn clear_password(&self) -> Option<&str> {
-        if let Credential::Clear(password) = &self.credential { Some(password.as_str()) } else { None }
-    }
-}
 
 /// Removes and reports invalid and ambiguous users. Fails if no user is left.
 pub(crate) fn accept(candidates: Vec<NewUser>, file: &TextFile, report: &mut Report) -> Result<Vec<NewUser>, String> {

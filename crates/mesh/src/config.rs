@@ -2,7 +2,7 @@
 
 use crate::{
     limits::{CALL_QUEUE_MAX_DEFAULT, CALL_QUEUE_MAX_MAX, CLUSTER_NAME_BYTES_MAX, CONNECTIONS_MAX_DEFAULT},
-    transport::resolve::Resolve,
+    resolve::Resolve,
 };
 use rollcall_types::NodeName;
 use std::{
@@ -149,7 +149,7 @@ impl MeshConfig {
             identity: NodeIdentity { name },
             call_queue_max: CALL_QUEUE_MAX_DEFAULT,
             connections_max: CONNECTIONS_MAX_DEFAULT,
-            resolver: Arc::new(crate::transport::resolve::SystemResolver),
+            resolver: Arc::new(crate::resolve::SystemResolver),
         }
     }
 

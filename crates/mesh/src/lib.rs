@@ -18,7 +18,9 @@ mod links;
 mod local;
 mod mesh;
 mod metrics;
-mod relay;
+mod resolve;
+mod secret;
+mod server;
 mod snapshot;
 mod streams;
 mod transport;
@@ -29,10 +31,10 @@ pub use limits::{
     PAYLOAD_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_HEAD_BYTES_MAX, STREAM_ITEM_BYTES_MAX,
 };
 pub use links::link::PendingCall;
+pub use links::relay::next_hops::NextHop;
 pub use local::{ForeignDial, HelloSource};
 pub use mesh::{Mesh, MeshError};
-pub use relay::next_hops::NextHop;
+pub use resolve::{Resolve, SystemResolver};
 pub use streams::incoming::{IncomingStreams, ItemOutcome, StreamItemHandler};
 pub use streams::outgoing::{OutgoingStreams, StreamInitializer};
 pub use streams::queue::{EnqueueError, PendingReceipt};
-pub use transport::resolve::{Resolve, SystemResolver};

@@ -4,7 +4,8 @@ use crate::{
     config::{MeshTls, is_loopback},
     limits::{NO_LINK_LOG_INTERVAL, SNAPSHOT_RECEIVE_CONCURRENCY},
     metrics::Metrics,
-    transport::{resolve::Resolve, secret::Secret},
+    resolve::Resolve,
+    secret::Secret,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::PeerHandler;

@@ -4,11 +4,17 @@ use crate::{
     config::{ConfigError, Listen, MeshConfig, MeshTls},
     join,
     limits::{CALL_DEADLINE_MAX, SECRET_REJECTION_AGE_MAX, SHUTDOWN_TIMEOUT},
-    links::{link::PendingCall, outbound, table::Links},
+    links::{
+        link::PendingCall,
+        outbound,
+        relay::{choice, next_hops::NextHop},
+        table::Links,
+    },
     local::{Dependencies, ForeignDial, HelloSource, Identity, LocalNode},
-    relay::{choice, next_hops::NextHop},
+    secret::Secret,
+    server::listen,
     snapshot::{self, OutgoingSnapshot},
-    transport::{dial, listen, secret::Secret},
+    transport::dial,
 };
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! A foreign password hash, the limits on its cost, and its verification.
 
-use crate::{Digest, ForeignHashError, SaltPosition, text::decode_hex};
+use crate::{Digest, ForeignHashError, SaltPosition};
 use argon2::{Algorithm, Argon2, Params, Version};
 use std::{fmt, ops::RangeInclusive};
 use subtle::ConstantTimeEq as _;
@@ -180,4 +180,10 @@ impl ForeignHash {
             }
         }
     }
+}
+
+fn decode_hex(text: &str) -> Result<Vec<u8>, ForeignHashError> {
+    let digit = |character: u8| char::from(character).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(*pair.first()?)? * 16 + digit(*pair.get(1)?)?).ok();
+    text.as_bytes().chunks(2).map(byte).collect::<Option<_>>().ok_or(ForeignHashError::NotHexadecimal)
 }

@@ -19,6 +19,7 @@
 
 #![forbid(unsafe_code)]
 
+mod archive;
 mod atomic_file;
 mod clock_file;
 mod config;
@@ -31,6 +32,7 @@ mod health;
 mod joining;
 mod journal;
 mod log;
+mod log_store;
 pub mod metrics;
 mod page_cache;
 mod raft_types;
@@ -45,14 +47,14 @@ mod stored_test;
 mod timer;
 mod writes_in_progress;
 
+pub use archive::EntryOrExcerpt;
 pub use clock_file::ClockFile;
 pub use config::StoreConfig;
 pub use directory::DataDirectory;
 pub use error::{CorruptLog, DirectoryError, SnapshotError, StoreError};
 pub use header::{ClusterId, DirectoryId, Identity};
-pub use journal::archive::EntryOrExcerpt;
-pub use log::log_store::LogStore;
 pub use log::record::ENTRY_BYTES_MAX;
+pub use log_store::LogStore;
 pub use raft_types::{
     CommittedLeaderId, EmptyNode, Entry, EntryPayload, LeaderId, LogId, LogPayload, Membership, Snapshot, SnapshotMeta,
     StoredMembership, TypeConfig, Vote,

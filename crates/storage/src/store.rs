@@ -15,7 +15,6 @@ use crate::{
     log::{
         entry_cache::EntryCache,
         group::GroupLog,
-        log_store::LogStore,
         purge::Purger,
         queue::Queue,
         record::LogMetadata,
@@ -23,6 +22,7 @@ use crate::{
         witness::{Witness, witness_path},
         writer::{SharedState, SyncDatabase, Writer},
     },
+    log_store::LogStore,
     metrics::Metrics,
     page_cache,
     snapshots::store::SnapshotStore,

@@ -2,7 +2,7 @@
 //! secret may act as an admin. The caller never sends the secret, only a value derived from it that is valid for one
 //! minute.
 
-use crate::{credentials::api_token::constant_time_eq, scram::hmac};
+use crate::{credentials::api_token::constant_time_eq, scram_keys::hmac};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -5,15 +5,11 @@
 //! no keys and cannot use SCRAM. Such users and unknown users receive a dummy challenge, with the same salt on every
 //! node, and fail as if the password were wrong. An unanswered challenge counts as a failed authentication.
 
-mod keys;
 mod messages;
 
-pub use keys::derive_scram_keys;
-pub(crate) use keys::hmac;
-
+use crate::scram_keys::{ITERATIONS, SALT_BYTES, hmac};
 use crate::{Admission, accounts::contract_role, metrics::AuthenticatorMetrics};
 use async_trait::async_trait;
-use keys::ITERATIONS;
 use messages::{ClientFinal, ClientFirst};
 use metrics::{Counter, counter, describe_counter};
 use rand::RngCore;
@@ -32,7 +28,6 @@ const METHOD: &str = "SCRAM-SHA-256";
 const MESSAGE_BYTES_MAX: usize = 4096;
 /// The length of the server's part of the nonce, before Base64 encoding.
 const NONCE_BYTES: usize = 18;
-pub(crate) const SALT_BYTES: usize = 16;
 /// A label hashed into the fake salts of users without SCRAM keys, so that they differ from all other values derived
 /// from the cluster id.
 const DUMMY_SALT_LABEL: &[u8] = b"rollcall: salts of users without keys for SCRAM-SHA-256";

@@ -3,7 +3,7 @@
 //! The key is random, so verifiers survive a rotation of the secret: only the key is wrapped again. The wrapping key is
 //! an Argon2id hash of the secret, so guessing the secret from a disk costs as much as guessing a password.
 
-use crate::scram::hmac;
+use crate::scram_keys::hmac;
 use argon2::{Algorithm, Argon2, Params, Version};
 use rollcall_cluster::{PasswordVerifier, VerifierKeyId, WrappedVerifierKey};
 use sha2::{Digest as _, Sha256};

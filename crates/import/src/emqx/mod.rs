@@ -15,9 +15,6 @@ use rollcall_cluster::{Action, Effect};
 use std::{collections::BTreeSet, path::Path};
 
 const POLICY_PREFIX: &str = "emqx-";
-pub(crate) const ARCHIVE_HINT: &str = "this is a compressed archive. An EMQX 5 export stores its users in Erlang's \
-    binary format, which cannot be imported. Write them to a CSV file with the columns user_id, password_hash, salt \
-    and is_superuser; the page \"Coming from EMQX\" has the `emqx eval` command for that";
 
 /// The authenticator's `password_hash_algorithm`, which the exported users do not state.
 #[derive(Clone, Copy, Debug)]

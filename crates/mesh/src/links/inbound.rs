@@ -9,10 +9,13 @@ use crate::{
         IN_FLIGHT_PER_LINK_MAX, LANE_QUEUE_MAX, LANES_PER_LINK_MAX, PAYLOAD_BYTES_MAX, PREVIOUS_LINK_TIMEOUT,
         REFUSAL_BYTES_MAX,
     },
-    links::{inbound_links::DialledBy, table::Links},
-    relay::{
-        calls::{self, RelayBudget},
-        choice,
+    links::{
+        inbound_links::DialledBy,
+        relay::{
+            calls::{self, RelayBudget},
+            choice,
+        },
+        table::Links,
     },
     transport::dial::version_mismatch_message,
 };

@@ -7,5 +7,6 @@ pub(crate) mod link;
 pub(crate) mod outbound;
 pub(crate) mod peer;
 pub(crate) mod peers;
+pub(crate) mod relay;
 pub(crate) mod return_links;
 pub(crate) mod table;

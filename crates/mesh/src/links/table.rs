@@ -1,9 +1,14 @@
 //! The table of this node's links, which selects the link for each call.
 
 use crate::{
-    links::{inbound_links::InboundLinks, link::PendingCall, peers::Peers, return_links::ReturnLinks},
+    links::{
+        inbound_links::InboundLinks,
+        link::PendingCall,
+        peers::Peers,
+        relay::next_hops::{NextHop, NextHops, wrap_in_envelope},
+        return_links::ReturnLinks,
+    },
     local::LocalNode,
-    relay::next_hops::{NextHop, NextHops, wrap_in_envelope},
 };
 use rollcall_contracts::CallError;
 use rollcall_proto::{Kind, Request};

@@ -1,6 +1,6 @@
 //! An inbound connection: its authentication state, and a socket wrapper that enforces the handshake timeout.
 
-use crate::{limits::HANDSHAKE_TIMEOUT, transport::secret::NONCE_BYTES};
+use crate::{limits::HANDSHAKE_TIMEOUT, secret::NONCE_BYTES};
 use parking_lot::Mutex;
 use rollcall_types::NodeId;
 use std::{

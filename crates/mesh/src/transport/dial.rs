@@ -7,10 +7,8 @@ use crate::{
         HELLO_REQUEST_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, REFUSAL_BYTES_MAX, STREAM_WINDOW_BYTES,
     },
     local::LocalNode,
-    transport::{
-        secret::{self, Secret},
-        tls,
-    },
+    secret::{self, Secret},
+    transport::tls,
 };
 use bytes::Bytes;
 use rollcall_contracts::CallError;

@@ -6,7 +6,6 @@
 //! Start reading at `record`, then `appender`.
 
 pub(crate) mod appender;
-pub(crate) mod archive;
 #[cfg(test)]
 mod crash_test;
 pub(crate) mod index;

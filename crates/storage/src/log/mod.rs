@@ -4,7 +4,6 @@ pub(crate) mod entry_cache;
 #[cfg(test)]
 mod failure_test;
 pub(crate) mod group;
-pub(crate) mod log_store;
 pub(crate) mod purge;
 pub(crate) mod queue;
 pub(crate) mod record;

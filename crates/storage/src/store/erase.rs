@@ -10,7 +10,8 @@ use crate::{
     atomic_file,
     envelope::ChecksumScope,
     error::StoreError,
-    log::{group::GroupLog, log_store::LogStore, queue::WriteOpKind, record::LogExtent},
+    log::{group::GroupLog, queue::WriteOpKind, record::LogExtent},
+    log_store::LogStore,
     raft_types::LogId,
     snapshots::file,
 };

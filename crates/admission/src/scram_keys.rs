@@ -1,15 +1,15 @@
 //! Derives the keys that are stored for SCRAM-SHA-256 (RFC 5802, 3).
 
-use super::SALT_BYTES;
 use hmac::{Hmac, Mac};
 use pbkdf2::pbkdf2_hmac;
 use rand::RngCore;
 use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
 use sha2::{Digest, Sha256};
 
+pub(crate) const SALT_BYTES: usize = 16;
 /// The PBKDF2 iteration count. A higher count slows down an attacker who tries passwords against stolen keys, but also
 /// every connect of a device.
-pub(super) const ITERATIONS: u32 = 15_000;
+pub(crate) const ITERATIONS: u32 = 15_000;
 
 /// Derives the SCRAM keys of a password with a new random salt. This takes milliseconds, so do not call it on an async
 /// thread. The password is normalized with SASLprep, as clients do (RFC 7677, 3). A password that SASLprep rejects is

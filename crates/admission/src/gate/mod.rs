@@ -1,9 +1,10 @@
 //! [`Admission`] combines authentication, authorization and rate limiting.
 
+pub(crate) mod access;
+pub(crate) mod chain;
+
 use crate::{
-    access::BLOCK_RULE,
     accounts::{UserSource, contract_role},
-    chain::ChainEntry,
     config::AdmissionConfig,
     credentials::{
         api_token,
@@ -13,6 +14,7 @@ use crate::{
         upgrade::UpgradeQueue,
         verification::LoginQueue,
     },
+    gate::{access::BLOCK_RULE, chain::ChainEntry},
     hashing::{
         pool::HashPool,
         queue::{Class, Purpose},

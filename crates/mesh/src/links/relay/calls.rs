@@ -3,8 +3,7 @@
 
 use crate::{
     limits::RELAY_BYTES_MAX,
-    links::{link::PendingCall, table::Links},
-    relay::next_hops,
+    links::{link::PendingCall, relay::next_hops, table::Links},
 };
 use rollcall_contracts::CallError;
 use rollcall_proto::{Kind, Request, reply};

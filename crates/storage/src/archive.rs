@@ -3,7 +3,8 @@
 
 use crate::{
     journal::record::RecordKey,
-    log::{log_store::LogStore, queue::WriteOpKind, record::ENTRY_BYTES_MAX},
+    log::{queue::WriteOpKind, record::ENTRY_BYTES_MAX},
+    log_store::LogStore,
     raft_types::Entry,
 };
 use bytes::Bytes;

@@ -15,11 +15,10 @@ use crate::{
         table::Links,
     },
     local::{ForeignDial, Identity},
-    snapshot,
+    secret, snapshot,
     transport::{
         connection::{Caller, ConnectionAuth},
         dial::version_mismatch_message,
-        secret,
     },
 };
 use bytes::Bytes;

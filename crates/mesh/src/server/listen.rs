@@ -9,7 +9,8 @@ use crate::{
     },
     links::table::Links,
     local::LocalNode,
-    transport::{connection::AcceptedStream, endpoint::AuthRouter, tls, unauthenticated::ConnectionLimiter},
+    server::endpoint::AuthRouter,
+    transport::{connection::AcceptedStream, tls, unauthenticated::ConnectionLimiter},
 };
 use futures_util::Stream;
 use std::{io, sync::Arc};
