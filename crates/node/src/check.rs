@@ -1,11 +1,11 @@
 //! Finds start-up errors without starting a node. It reads files but makes no network requests.
 
-use crate::{
+use crate::settings;
+use rollcall_config::Config;
+use rollcall_operations::{
     access::{authenticators, bootstrap_access},
     errors::StartError,
-    settings,
 };
-use rollcall_config::Config;
 
 /// Returns the errors that loading a configuration does not detect, such as invalid keys and certificates.
 #[must_use]

@@ -1,26 +1,7 @@
 //! Builds the components of a cluster member in dependency order. Each is fully initialized when its constructor
 //! returns.
 
-use crate::{
-    access::{
-        accounts::ReplicatedAccounts,
-        authenticators::{self, Authenticators},
-        control::ReplicatedAccess,
-        devices::{ReplicatedDevices, publish_events},
-        passwords::PasswordReplicator,
-    },
-    alarms::{AlarmMonitor, AlarmSources},
-    backup::create::ReplicatedBackups,
-    disk::SpoolSpaceMonitor,
-    errors::StartError,
-    membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
-    memory::ProcessMemory,
-    quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
-    rebalance::ConnectionRebalancer,
-    resources::ResourceCompiler,
-    settings,
-    statistics::LoadSampler,
-};
+use crate::{memory::ProcessMemory, settings};
 use rollcall_admission::Admission;
 use rollcall_broker::{Broker, BrokerConfig, Connections, Extensions, MemorySessions};
 use rollcall_cluster::{ClusterBootstrap, RejoinRequest};
@@ -31,6 +12,29 @@ use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, StreamRec
 use rollcall_http_gateway::Dependencies;
 use rollcall_integration::Integration;
 use rollcall_mesh::{IncomingStreams, Mesh};
+use rollcall_operations::{
+    access::{
+        accounts::ReplicatedAccounts,
+        authenticators::{self, Authenticators},
+        control::ReplicatedAccess,
+        devices::{ReplicatedDevices, publish_events},
+        passwords::PasswordReplicator,
+        settings::is_scram_enabled,
+    },
+    alarms::{AlarmMonitor, AlarmSources},
+    backup::create::ReplicatedBackups,
+    disk::SpoolSpaceMonitor,
+    errors::StartError,
+    membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
+    quota::{
+        capacity_share::CapacityShare,
+        rate_share::NodeQuota,
+        settings::{equal_capacity_shares, equal_rate_shares},
+    },
+    rebalance::ConnectionRebalancer,
+    resources::ResourceCompiler,
+    statistics::LoadSampler,
+};
 use rollcall_quota::FileBudget;
 use rollcall_raft::Replication;
 use rollcall_serving::{EventDeliveryProgress, Member};
@@ -141,12 +145,9 @@ impl Components {
         let streams = IncomingStreams::new(Arc::new(StreamReceiver::new(broker.delivery.clone(), forwarder.routes())));
 
         let (expected, burst_percent) = (config.cluster.expect_nodes, config.limits.effective().burst_percent);
-        let capacities = CapacityShare::new(
-            member.capacities,
-            settings::equal_capacity_shares(config, expected),
-            broker.limits.clone(),
-        );
-        let even = settings::equal_rate_shares(config, expected);
+        let capacities =
+            CapacityShare::new(member.capacities, equal_capacity_shares(config, expected), broker.limits.clone());
+        let even = equal_rate_shares(config, expected);
         let quota = Arc::new(NodeQuota::new(member.rates, burst_percent, even, admission.clone(), capacities));
 
         let integration = Arc::new(Integration::new(
@@ -208,7 +209,7 @@ impl Components {
                 self.resources.clone(),
                 self.admission.clone(),
                 name.clone(),
-                settings::is_scram_enabled(config),
+                is_scram_enabled(config),
             )),
             membership: Arc::new(ReplicatedMembership::new(replication.clone(), name.clone())),
             backups: Arc::new(ReplicatedBackups::new(replication.clone(), name.clone())),

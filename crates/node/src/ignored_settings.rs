@@ -1,8 +1,8 @@
 //! Warns about settings that have no effect because this node already belongs to a cluster.
 
-use crate::membership::formation;
 use rollcall_config::Config;
 use rollcall_mesh::Mesh;
+use rollcall_operations::membership::formation;
 use rollcall_raft::Replication;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! Reads the client state changes in the partition feeds from the data directory of a stopped node.
 
-use crate::StartError;
+use rollcall_operations::errors::StartError;
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_storage::{DataDirectory, Store, StoreConfig};
 use rollcall_types::PartitionId;

@@ -9,19 +9,9 @@
 //! Shutdown runs in reverse order and disconnects the clients first.
 
 use crate::{
-    access::{accounts, authenticators::Authenticators},
-    alarms::AlarmSources,
     components::{ComponentInputs, Components},
-    errors::StartError,
     ignored_settings,
     listeners::NodeListeners,
-    membership::{
-        bootstrap,
-        formation::{self, AdvertisedHello},
-        members::MembershipWatcher,
-        rejoin::{MeshMembers, RejoinClient},
-        second_cluster::SecondClusterGuard,
-    },
     metrics_text, open_files,
     peers::{calls::PeerCallDispatcher, certificates},
     readiness::{LogHooks, NodeReadiness},
@@ -37,6 +27,18 @@ use rollcall_forwarding::ROUTE_DIGEST_INTERVAL;
 use rollcall_http_gateway::{Addresses, Dependencies, Gateway, GatewayConfig, Probes};
 use rollcall_mesh::Mesh;
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
+use rollcall_operations::{
+    access::{accounts, authenticators::Authenticators},
+    alarms::AlarmSources,
+    errors::StartError,
+    membership::{
+        bootstrap,
+        formation::{self, AdvertisedHello},
+        members::MembershipWatcher,
+        rejoin::{MeshMembers, RejoinClient},
+        second_cluster::SecondClusterGuard,
+    },
+};
 use rollcall_quota::FileBudget;
 use rollcall_raft::payload;
 use rollcall_serving::{Member, ServeError, ServingLoop};

@@ -4,6 +4,7 @@
 use crate::components::Components;
 use rollcall_contracts::{Alarm, AlarmKind, LogLevel, Readiness, ReadinessReport};
 use rollcall_mesh::Mesh;
+use rollcall_operations::alarms::ReadinessAlarms;
 use std::sync::{Arc, OnceLock, Weak};
 
 const SECRET_MISMATCH: &str = "the cluster secret differs from that of another node: set the same cluster.secret, or \
@@ -28,9 +29,8 @@ pub(crate) struct NodeReadiness {
     pub(crate) mesh: OnceLock<Weak<Mesh>>,
 }
 
-impl NodeReadiness {
-    /// Returns the alarms that make the node unready.
-    pub(crate) fn alarms(&self) -> Vec<Alarm> {
+impl ReadinessAlarms for NodeReadiness {
+    fn alarms(&self) -> Vec<Alarm> {
         let logging = (self.health_check)().map(|problem| Alarm::new(AlarmKind::LoggingFailed, problem));
         let mut alarms = Vec::from_iter(logging);
         match self.components.upgrade().as_deref().and_then(OnceLock::get) {

@@ -1,16 +1,21 @@
 //! Converts the node's configuration into the settings of each component.
 
-use crate::{disk::scale_to_disk, errors::StartError, memory};
-use rollcall_admission::{AdmissionConfig, ClientIdBinding, Share, VERIFIER_SECRET_BYTES_MIN, VerifierSecrets};
+use crate::memory;
+use rollcall_admission::{AdmissionConfig, ClientIdBinding};
 use rollcall_broker::BrokerConfig;
 use rollcall_cluster::{ClusterBootstrap, DirectoryId, Hello, LeaseTerms, Network, NodeAddresses, RejoinRequest};
 use rollcall_config::{Authenticator, BindClientId, Config, ListenerTls, PolicyEffect, Profile, SharedStrategy};
-use rollcall_contracts::{CapacityLimit, InstanceRate, PerCapacity, PerRate, RateLimitedPacket};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_inbox::InboxLimits;
 use rollcall_integration::{IntegrationConfig, SourceLimits};
 use rollcall_mesh::{MeshConfig, MeshError, MeshTls};
 use rollcall_mqtt_listener::ListenerConfig;
+use rollcall_operations::{
+    access::settings::{is_scram_enabled, verifier_secrets},
+    disk::scale_to_disk,
+    errors::StartError,
+    quota::settings::{capacity_limits, cluster_rates},
+};
 use rollcall_quota::{PACKET_BYTES_MAX, STRING_BYTES_MAX};
 use rollcall_raft::{GroupsConfig, payload};
 use rollcall_retained::RetainedLimits;
@@ -46,11 +51,6 @@ pub(crate) fn lease_terms(config: &Config) -> Result<LeaseTerms, StartError> {
     LeaseTerms::new(ms).map_err(|e| StartError::Bootstrap(e.to_string()))
 }
 
-/// Returns true if SCRAM-SHA-256 authentication is enabled.
-pub(crate) fn is_scram_enabled(config: &Config) -> bool {
-    config.auth.authenticators.contains(&Authenticator::Scram)
-}
-
 fn identities_reserve_client_ids(config: &Config) -> bool {
     config.auth.authenticators.contains(&Authenticator::DeviceSecret) && config.auth.device_secret.reserve_client_ids
 }
@@ -59,16 +59,8 @@ pub(crate) fn allow_by_default(config: &Config) -> bool {
     config.auth.policy_default_effect == PolicyEffect::Allow
 }
 
-/// Returns the secrets that protect the verifier key, or `None` if this node does not use verifiers.
-pub(crate) fn verifier_secrets(config: &Config) -> Option<VerifierSecrets> {
-    let mut secrets = config.cluster.secrets().map(str::to_owned);
-    let primary = secrets.next()?;
-    let is_enabled = config.auth.password_verifiers && primary.len() >= VERIFIER_SECRET_BYTES_MIN;
-    is_enabled.then(|| VerifierSecrets { primary, accepted: secrets.collect() })
-}
-
 /// Returns the admission settings. Until the cluster group's leader assigns this node its share of the cluster-wide
-/// rates, they are divided equally among the expected nodes. [`equal_share`] computes the share for a larger cluster.
+/// rates, they are divided equally among the expected nodes.
 pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     let nodes = config.cluster.expect_nodes.max(1);
     let limits = config.limits.effective();
@@ -94,44 +86,6 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
             BindClientId::CommonName => ClientIdBinding::CommonName,
         },
     }
-}
-
-/// Divides a cluster-wide limit equally among `members` or the expected number of nodes, whichever is larger. If the
-/// limit is lower than that number, the resulting share admits nothing.
-fn equal_share(limit: u32, config: &Config, members: u32) -> Share {
-    let part = rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members));
-    if limit > 0 && part == 0 { Share::NoGrant } else { Share::from_limit(part) }
-}
-
-/// Returns the cluster-wide rate limits. 0 means unlimited.
-pub(crate) fn cluster_rates(config: &Config) -> PerRate<u32> {
-    let limits = config.limits.effective();
-    InstanceRate::ALL.map(|rate| match rate {
-        InstanceRate::Messages => limits.messages_per_second,
-        InstanceRate::Packets(RateLimitedPacket::Connects) => limits.connects_per_second,
-        InstanceRate::Packets(RateLimitedPacket::WillConnects) => limits.will_connects_per_second,
-        InstanceRate::Packets(RateLimitedPacket::Subscribes) => limits.subscribes_per_second,
-        InstanceRate::Packets(RateLimitedPacket::Unsubscribes) => limits.unsubscribes_per_second,
-    })
-}
-
-/// Divides each rate limit equally among `members` or the expected nodes, whichever is larger.
-pub(crate) fn equal_rate_shares(config: &Config, members: u32) -> PerRate<Share> {
-    cluster_rates(config).map(|limit| equal_share(limit, config, members))
-}
-
-/// Returns the cluster-wide limits on connections and subscriptions. 0 means unlimited.
-pub(crate) fn capacity_limits(config: &Config) -> PerCapacity<u32> {
-    let limits = config.limits.effective();
-    CapacityLimit::ALL.map(|level| match level {
-        CapacityLimit::Connections => limits.connections,
-        CapacityLimit::Subscriptions => limits.subscriptions,
-    })
-}
-
-/// Divides the connection and subscription limits equally among `members` or the expected nodes, whichever is larger.
-pub(crate) fn equal_capacity_shares(config: &Config, members: u32) -> PerCapacity<u32> {
-    capacity_limits(config).map(|limit| rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members)))
 }
 
 /// Loads the certificates of the TLS listeners. Returns `None` if no listener uses TLS.
@@ -453,7 +407,7 @@ pub(crate) fn member(config: &Config, introduction: &RejoinRequest) -> Result<Me
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::num::NonZeroU32;
+    use rollcall_operations::quota::settings::equal_capacity_shares;
 
     #[test]
     fn the_bytes_of_inboxes_are_divided_among_at_most_sixteen_groups() {
@@ -465,18 +419,6 @@ mod tests {
         assert_eq!(inbox_limits(&config, 64).group_bytes, 256 << 20);
         (config.limits.inbox_bytes, config.limits.client_queue_messages) = (0, Some(1000));
         assert_eq!(inbox_limits(&config, 4), InboxLimits { messages: 1000, bytes: 256 << 20, group_bytes: u64::MAX });
-    }
-
-    #[test]
-    fn a_share_shrinks_with_more_members_than_expected_and_never_turns_into_no_limit() {
-        let mut config = Config::default();
-        config.cluster.expect_nodes = 3;
-        let per_second = |units| NonZeroU32::new(units).map(Share::PerSecond);
-        assert_eq!(Some(equal_share(12, &config, 0)), per_second(4), "before the cluster is known");
-        assert_eq!(Some(equal_share(12, &config, 2)), per_second(4));
-        assert_eq!(Some(equal_share(12, &config, 4)), per_second(3));
-        assert_eq!(equal_share(12, &config, 13), Share::NoGrant, "not a unit for each");
-        assert_eq!(equal_share(0, &config, 4), Share::Unlimited, "off");
     }
 
     #[test]

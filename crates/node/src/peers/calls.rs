@@ -1,13 +1,11 @@
 //! Dispatches calls from other nodes to the component that handles them.
 
-use crate::{
-    components::Components,
-    membership::{joining, rejoin},
-};
+use crate::components::Components;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_contracts::{PeerCall, PeerHandler};
 use rollcall_forwarding::{handle_keep_alive_change, handle_point_to_point};
+use rollcall_operations::membership::{joining, rejoin};
 use rollcall_proto::Kind;
 use rollcall_types::NodeId;
 use std::sync::{Arc, OnceLock};

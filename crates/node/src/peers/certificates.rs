@@ -1,8 +1,9 @@
 //! Reloads the certificates for TLS between nodes when their files change.
 
-use crate::{errors::StartError, settings};
+use crate::settings;
 use rollcall_config as config;
 use rollcall_mesh::Mesh;
+use rollcall_operations::errors::StartError;
 use rollcall_tls::FileWatch;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

@@ -1,12 +1,13 @@
 //! Certificates between nodes that change while the node runs.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::{membership::formation::AdvertisedHello, peers::certificates::watch, settings};
+use crate::{peers::certificates::watch, settings};
 use bytes::Bytes;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rollcall_config as config;
 use rollcall_contracts::{PeerCall, PeerHandler};
 use rollcall_mesh::{Mesh, MeshConfig, MeshTls};
+use rollcall_operations::membership::formation::AdvertisedHello;
 use rollcall_types::{NodeId, NodeName};
 use std::{fs, net::TcpListener, path::Path, sync::Arc, time::Duration};
 

@@ -1,6 +1,0 @@
-//! Creates and restores backups of the whole cluster.
-
-pub(crate) mod create;
-mod in_transit;
-mod integrations;
-pub(crate) mod restore;

@@ -1,0 +1,186 @@
+//! Serves users and policies from this node's replica of the cluster state. Policies are compiled once per change.
+
+use crate::access::devices;
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rollcall_admission::UserSource;
+use rollcall_broker::Broker;
+use rollcall_cluster::{
+    ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, PasswordVerifier, ScramKeys, User,
+    VerifierKeyId,
+};
+use rollcall_contracts::certificate_id;
+use rollcall_raft::Replication;
+use rollcall_tls::Certificates;
+use rollcall_types::ClusterTime;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+use tokio_util::sync::CancellationToken;
+
+/// Implements [`UserSource`] on the local replica of the cluster group. It is unavailable until the cluster is
+/// bootstrapped.
+pub struct ReplicatedAccounts {
+    replication: Arc<Replication>,
+    default_effect: Effect,
+    compiled_policies: ArcSwap<CompiledPolicies>,
+    block_rules: ArcSwap<CompiledBlockRules>,
+    /// The revision of the access settings from which the policies were last compiled, or 0 before the first
+    /// compilation.
+    revision: AtomicU64,
+    /// Identifies the policies for which a warning about the Mosquitto variables `%u` and `%c` was logged. The set
+    /// stays bounded, because the API rejects new policies that use them.
+    warned_policies: Mutex<BTreeSet<u64>>,
+}
+
+impl ReplicatedAccounts {
+    pub fn new(replication: Arc<Replication>, allow_by_default: bool) -> Self {
+        let default_effect = if allow_by_default { Effect::Allow } else { Effect::Deny };
+        let accounts = ReplicatedAccounts {
+            replication,
+            default_effect,
+            compiled_policies: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
+            block_rules: ArcSwap::default(),
+            revision: AtomicU64::new(0),
+            warned_policies: Mutex::default(),
+        };
+        accounts.refresh();
+        accounts
+    }
+
+    /// Recompiles the policies and the rules that block clients if the access settings have a new revision. Call it
+    /// after each change of the cluster state.
+    fn refresh(&self) {
+        // The lock is held to the end, so concurrent callers compile the same revision.
+        let applied = self.replication.groups().cluster().replica().read();
+        // The revision of a bootstrapped cluster is never 0.
+        let revision = if applied.state.settings().is_some() { applied.state.permissions_revision() } else { 0 };
+        if revision == self.revision.load(Ordering::SeqCst) {
+            return;
+        }
+        let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
+        for (name, error) in compiled.compile_errors() {
+            tracing::error!(policy = %name, %error, "invalid stored policy; it denies the requests that it names");
+        }
+        for policy in applied.state.policies() {
+            if let Some(pattern) = policy.pattern_with_mosquitto_variable()
+                && self.warned_policies.lock().insert(policy.tag())
+            {
+                tracing::warn!(policy = %policy.name, pattern, "{MOSQUITTO_VARIABLE_HINT}");
+            }
+        }
+        self.compiled_policies.store(Arc::new(compiled));
+        self.block_rules.store(Arc::new(CompiledBlockRules::new(applied.state.access().block_rules().values())));
+        self.revision.store(revision, Ordering::SeqCst);
+    }
+
+    /// Returns true if every access change that was acknowledged before this call is in effect on this node.
+    async fn catch_up(&self) -> bool {
+        let caught_up = self.replication.state_reads().catch_up_with_cluster().await.is_ok();
+        let applied = self.replication.groups().cluster().replica().read();
+        // Return false during a restore, because the backup's sessions are loaded before its users take effect.
+        caught_up && !applied.state.is_restoring() && applied.state.permissions_revision() == self.version()
+    }
+}
+
+impl UserSource for ReplicatedAccounts {
+    fn user(&self, username: &str) -> Option<User> {
+        self.replication.groups().cluster().replica().read().state.user(username).cloned()
+    }
+
+    fn last_deletion(&self, username: &str) -> Option<ClusterTime> {
+        self.replication.groups().cluster().replica().read().state.deleted_users().last_deletion(username)
+    }
+
+    fn version(&self) -> u64 {
+        self.revision.load(Ordering::SeqCst)
+    }
+
+    fn policies(&self) -> Arc<CompiledPolicies> {
+        self.compiled_policies.load_full()
+    }
+
+    fn sync_policies(&self) {
+        self.refresh();
+    }
+
+    fn blocks(&self) -> Arc<CompiledBlockRules> {
+        self.block_rules.load_full()
+    }
+
+    fn scram_keys(&self, username: &str) -> Option<ScramKeys> {
+        let keys = self.replication.groups().cluster().replica().read().state.access().scram_keys(username).cloned();
+        // A SCRAM login does not pass through password verification, which would do this.
+        self.sync_policies();
+        keys
+    }
+
+    fn verifier(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier> {
+        let state = &self.replication.groups().cluster().replica().read().state;
+        state.verifiers().get(key, &user.username).filter(|_| state.user(&user.username) == Some(user))
+    }
+
+    fn cluster_id(&self) -> String {
+        let applied = self.replication.groups().cluster().replica().read();
+        applied.state.settings().map(|facts| facts.cluster_id.clone()).unwrap_or_default()
+    }
+
+    fn is_certificate_valid(&self, fingerprint: &[u8]) -> bool {
+        let id = certificate_id(fingerprint);
+        self.replication.groups().cluster().replica().read().state.access().is_certificate_trusted(&id)
+    }
+
+    fn is_certificate_blocked(&self, fingerprint: &[u8]) -> bool {
+        let applied = self.replication.groups().cluster().replica().read();
+        applied.state.access().certificates().get(&certificate_id(fingerprint)).is_some_and(super::devices::is_blocked)
+    }
+
+    fn token(&self, id: &str) -> Option<ApiToken> {
+        self.replication.groups().cluster().replica().read().state.access().tokens().get(id).cloned()
+    }
+
+    fn now(&self) -> ClusterTime {
+        self.replication.groups().cluster().replica().real_now()
+    }
+
+    fn is_available(&self) -> bool {
+        self.revision.load(Ordering::SeqCst) != 0
+    }
+}
+
+/// Recompiles the policies whenever the cluster state changes, and enforces them on connected clients.
+pub async fn watch_access_changes(
+    replication: Arc<Replication>,
+    accounts: Arc<ReplicatedAccounts>,
+    broker: Arc<Broker>,
+    certificates: Option<Arc<Certificates>>,
+    stop: CancellationToken,
+) {
+    let mut watch = replication.groups().cluster().replica().watch();
+    let mut enforced = None;
+    loop {
+        // A login may have compiled the new revision already, so compare revisions.
+        accounts.refresh();
+        let revision = accounts.version();
+        if enforced.replace(revision) != Some(revision) {
+            if let Some(certificates) = &certificates {
+                certificates.set_registered_authorities(devices::active_authorities(&replication));
+            }
+            broker.access.recheck_all().await;
+        }
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            changed = watch.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Enforces the policies on offline sessions.
+pub async fn watch_offline_sessions(accounts: Arc<ReplicatedAccounts>, broker: Arc<Broker>, stop: CancellationToken) {
+    stop.run_until_cancelled(broker.access.watch_offline_sessions(|| accounts.catch_up())).await;
+}

@@ -1,0 +1,148 @@
+//! Lets the management API read and change users, policies, block rules, tokens and resources in the cluster group.
+
+use crate::resources::ResourceCompiler;
+use async_trait::async_trait;
+use rand::Rng as _;
+use rollcall_admission::{Admission, HashError, derive_scram_keys, hash_password, issue_token};
+use rollcall_cluster::{
+    Actor, ClusterChange, ClusterOutcome, ClusterState, ManagedChange, ManagedRequest, Policy, foreign_hash,
+};
+use rollcall_contracts::{AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken};
+use rollcall_raft::Replication;
+use rollcall_types::ClusterTime;
+use std::{sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// Timeout for the cluster group to commit a change.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for the local replica to apply a committed change. The change succeeds even if this expires.
+const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Implements [`AccessControl`] on the local replica of the cluster group.
+pub struct ReplicatedAccess {
+    node_name: String,
+    /// Whether SCRAM-SHA-256 keys are derived from new passwords.
+    with_scram: bool,
+    replication: Arc<Replication>,
+    resources: Arc<ResourceCompiler>,
+    admission: Arc<Admission>,
+}
+
+impl ReplicatedAccess {
+    pub fn new(
+        replication: Arc<Replication>,
+        resources: Arc<ResourceCompiler>,
+        admission: Arc<Admission>,
+        node_name: String,
+        with_scram: bool,
+    ) -> Self {
+        ReplicatedAccess { node_name, with_scram, replication, resources, admission }
+    }
+}
+
+/// Commits an audited management change and waits until the local replica has applied it.
+pub(crate) async fn commit_managed_change(
+    replication: &Arc<Replication>,
+    node: &str,
+    asked: AccessChangeRequest,
+    within: Duration,
+) -> Result<ClusterOutcome, ChangeUnavailable> {
+    let request = rand::rng().random();
+    let by = Actor { name: asked.requested_by, source: asked.source, node: node.to_owned() };
+    let managed = ManagedRequest { by, request, only_if: asked.only_if, change: asked.change };
+    let change = ClusterChange::Manage(Box::new(managed));
+    let outcome = replication.cluster().propose_change(&change, within).await.map_err(|_| ChangeUnavailable)?;
+    if outcome == ClusterOutcome::Done {
+        let replica = replication.groups().cluster().replica();
+        let mut watch = replica.watch();
+        let is_known = || replica.read().state.access().audit().iter().rev().any(|record| record.request == request);
+        let known = async { while !is_known() && watch.changed().await.is_ok() {} };
+        let _known = timeout(LOCAL_APPLY_TIMEOUT, known).await;
+    }
+    Ok(outcome)
+}
+
+/// Appends the placeholder policy that marks the end of the policy list, if it is missing. Call this before deleting a
+/// policy: older clusters have no placeholder, so deleting their last policy would allow everything.
+async fn ensure_policy_end_marker(replication: &Arc<Replication>) -> Result<(), ChangeUnavailable> {
+    let has_end = {
+        let applied = replication.groups().cluster().replica().read();
+        applied.state.stored_policies().len() > applied.state.policies().len()
+    };
+    if !has_end {
+        let change = ClusterChange::PutPolicy(Box::new(Policy::end_of_list()));
+        replication.cluster().propose_change(&change, COMMIT_TIMEOUT).await.map_err(|_| ChangeUnavailable)?;
+    }
+    Ok(())
+}
+
+/// Returns the users for which the change stores a password that this node has hashed.
+fn users_with_new_password(change: &ManagedChange) -> Vec<String> {
+    match change {
+        ManagedChange::PutUser(user) => vec![user.username.clone()],
+        ManagedChange::SetUserPassword { username, .. } => vec![username.clone()],
+        ManagedChange::ImportUsers(import) => {
+            let native = import.users.iter().filter(|user| foreign_hash(&user.password_hash.0).is_none());
+            native.map(|user| user.username.clone()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Hashes a password for storage. This takes tens of milliseconds, so do not call it on an async thread.
+pub(crate) fn hash_for_storage(password: &str, with_scram: bool) -> Result<HashedPassword, HashError> {
+    let hash = hash_password(password.as_bytes())?;
+    Ok(HashedPassword { hash, scram_keys: with_scram.then(|| derive_scram_keys(password)) })
+}
+
+#[async_trait]
+impl AccessControl for ReplicatedAccess {
+    fn inspect_state(&self, look: &mut dyn FnMut(&ClusterState)) -> bool {
+        let applied = self.replication.groups().cluster().replica().read();
+        let is_formed = applied.state.settings().is_some();
+        if is_formed {
+            look(&applied.state);
+        }
+        is_formed
+    }
+
+    fn now(&self) -> ClusterTime {
+        self.replication.groups().cluster().replica().real_now()
+    }
+
+    async fn change(&self, mut asked: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
+        let replication = &self.replication;
+        let only_if = std::mem::take(&mut asked.only_if);
+        let condition = replication.groups().cluster().replica().read().state.precondition_for(only_if, &asked.change);
+        match condition {
+            Ok(only_if) => asked.only_if = only_if,
+            Err(refusal) => return Ok(ClusterOutcome::Refused(refusal)),
+        }
+        if let ManagedChange::DeletePolicy { .. } = asked.change {
+            ensure_policy_end_marker(replication).await?;
+        }
+        let changes_resources = asked.change.changes_resources();
+        let usernames = users_with_new_password(&asked.change);
+        let outcome = commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await?;
+        for username in usernames {
+            self.admission.verifiers().password_stored(&username);
+        }
+        // Also after `Unchanged`: another node may have made the same change, and this replica may not have it yet.
+        if changes_resources && !matches!(outcome, ClusterOutcome::Refused(_)) {
+            self.resources.catch_up().await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable> {
+        let (with_scram, copy) = (self.with_scram, password.clone());
+        let hashed = self.admission.run_hashing(move || hash_for_storage(&copy, with_scram)).await;
+        let hashed = hashed.and_then(Result::ok).ok_or(ChangeUnavailable)?;
+        self.admission.verifiers().password_hashed(password.as_bytes(), &hashed.hash);
+        Ok(hashed)
+    }
+
+    fn issue_token(&self) -> IssuedToken {
+        issue_token()
+    }
+}

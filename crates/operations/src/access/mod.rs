@@ -1,0 +1,9 @@
+//! Connects users, policies, authenticators and device certificates to the cluster group.
+
+pub mod accounts;
+pub mod authenticators;
+pub mod bootstrap_access;
+pub mod control;
+pub mod devices;
+pub mod passwords;
+pub mod settings;

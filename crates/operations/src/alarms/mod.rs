@@ -1,0 +1,215 @@
+//! Detects this node's alarms, publishes their events, and lists the alarms of all members.
+//!
+//! Every node detects the alarms about the cluster, so a new leader knows which ones to clear. Only the leader of the
+//! cluster group publishes their events.
+
+mod board;
+mod counters;
+mod files;
+mod queues;
+
+use crate::wall_clock::unix_ms;
+use async_trait::async_trait;
+use board::{AlarmBoard, Announcer};
+use bytes::Bytes;
+use counters::CounterWatch;
+use files::FileChecks;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rollcall_config::Config;
+use rollcall_contracts::{ActiveAlarm, Alarm, AlarmKind, Alarms, ClusterAlarms, LeaseGate as _};
+use rollcall_http_gateway::RenderMetrics;
+use rollcall_integration::{Integration, IntegrationAlarms};
+use rollcall_proto::Kind;
+use rollcall_serving::Member;
+use rollcall_tls::Certificates;
+use rollcall_types::NodeId;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const ALARMS: &str = "rollcall_alarms";
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of the checks that read files, metrics or other nodes.
+const SLOW_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const PEER_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Reports why the node is not ready.
+pub trait ReadinessAlarms: Send + Sync {
+    /// Returns the alarms that make the node unready.
+    fn alarms(&self) -> Vec<Alarm>;
+}
+
+/// The sources of alarms that exist before the node has joined its cluster.
+pub struct AlarmSources {
+    pub readiness: Arc<dyn ReadinessAlarms>,
+    pub metrics: RenderMetrics,
+    pub certificates: Option<Arc<Certificates>>,
+}
+
+pub struct AlarmMonitor {
+    member: Arc<Member>,
+    integration: Arc<Integration>,
+    readiness: Arc<dyn ReadinessAlarms>,
+    metrics: RenderMetrics,
+    files: Arc<FileChecks>,
+    /// The latest results of the slow checks.
+    sampled: Mutex<Sampled>,
+    board: Mutex<AlarmBoard>,
+}
+
+#[derive(Default)]
+struct Sampled {
+    counters: Vec<Alarm>,
+    files: Vec<Alarm>,
+    integration: Vec<Alarm>,
+    queues: Vec<Alarm>,
+}
+
+impl AlarmMonitor {
+    pub fn new(config: &Config, sources: AlarmSources, member: Arc<Member>, integration: Arc<Integration>) -> Self {
+        let AlarmSources { readiness, metrics, certificates } = sources;
+        metrics::describe_gauge!(ALARMS, metrics::Unit::Count, "active alarms that this node has detected, by name");
+        AlarmMonitor {
+            files: Arc::new(FileChecks::new(config, certificates, Arc::clone(&member.replication))),
+            board: Mutex::new(AlarmBoard::new(config.node.name.clone())),
+            sampled: Mutex::default(),
+            member,
+            integration,
+            readiness,
+            metrics,
+        }
+    }
+
+    /// Runs all checks until the future is dropped. Each has its own loop, so that a hung disk delays only its own.
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(
+            self.announce_changes(),
+            self.watch_counters(),
+            self.watch_files(),
+            self.watch_integration(),
+            self.watch_queues()
+        );
+    }
+
+    async fn announce_changes(&self) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let alarms = self.detect();
+            let announcer = Announcer {
+                has_lease: self.member.gate.serving().is_some(),
+                is_leader: self.member.replication.groups().cluster().handle().is_leader(),
+            };
+            let mut board = self.board.lock();
+            board.update(alarms, Instant::now(), unix_ms());
+            for event in board.take_events(announcer, Instant::now()) {
+                self.member.broker.session_events.publish_alarm_event(&event);
+            }
+            for kind in AlarmKind::ALL {
+                metrics::gauge!(ALARMS, "name" => kind.name()).set(board.count(kind) as f64);
+            }
+        }
+    }
+
+    async fn watch_counters(&self) {
+        let mut watch = CounterWatch::default();
+        loop {
+            let alarms = watch.sample(&(self.metrics)(), Instant::now());
+            self.sampled.lock().counters = alarms;
+            sleep(SLOW_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn watch_files(&self) {
+        loop {
+            let (files, before) = (Arc::clone(&self.files), self.sampled.lock().files.clone());
+            if let Ok(alarms) = tokio::task::spawn_blocking(move || files.check(&before, unix_ms() / 1000)).await {
+                self.sampled.lock().files = alarms;
+            }
+            sleep(SLOW_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn watch_queues(&self) {
+        loop {
+            let alarms = queues::check(&**self.member.replication.inboxes());
+            self.sampled.lock().queues = alarms;
+            sleep(SLOW_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn watch_integration(&self) {
+        let mut watch = IntegrationAlarms::start(Arc::clone(&self.integration)).await;
+        loop {
+            let alarms = watch.check().await;
+            self.sampled.lock().integration = alarms;
+            sleep(SLOW_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn detect(&self) -> Vec<Alarm> {
+        let mut alarms = self.readiness.alarms();
+        alarms.extend(self.down_members());
+        alarms.extend(self.member.broker.overload.alarms());
+        let sampled = self.sampled.lock();
+        alarms.extend(
+            [&sampled.counters, &sampled.files, &sampled.integration, &sampled.queues].into_iter().flatten().cloned(),
+        );
+        alarms
+    }
+
+    /// A member that is drained, leaving or still joining, or waits for a restore, has no lease on purpose.
+    fn down_members(&self) -> Vec<Alarm> {
+        let state = &self.member.replication.groups().cluster().replica().read().state;
+        let is_down = |(node, member): &(&NodeId, &rollcall_cluster::Member)| {
+            let has_served = member.incarnation.0 > 0;
+            has_served && member.live_incarnation().is_none() && !member.leaving && !state.is_draining(**node)
+        };
+        let down = state.members().iter().filter(is_down).filter(|_| !state.is_restoring());
+        down.map(|(_, member)| &member.name.0)
+            .map(|name| {
+                Alarm::about(AlarmKind::NodeDown, name, format!("node {name} has no lease and serves no clients"))
+            })
+            .collect()
+    }
+
+    /// Returns the alarms that hold now, including those that are too young for an event.
+    fn active(&self) -> Vec<ActiveAlarm> {
+        let alarms = self.detect();
+        let mut board = self.board.lock();
+        board.update(alarms, Instant::now(), unix_ms());
+        board.active()
+    }
+
+    /// Returns the alarms about this node, for a peer.
+    pub fn handle_peer_request(&self) -> Result<Bytes, String> {
+        let own: Vec<_> = self.active().into_iter().filter(|alarm| alarm.node.is_some()).collect();
+        serde_json::to_vec(&own).map(Bytes::from).map_err(|error| error.to_string())
+    }
+
+    async fn request_from(&self, node: NodeId) -> Option<Vec<ActiveAlarm>> {
+        let mesh = self.member.replication.groups().mesh();
+        let reply = mesh.call(node, Kind::Alarms as u32, 0, 0, Bytes::new(), PEER_TIMEOUT).await.ok()?;
+        serde_json::from_slice(&reply).ok()
+    }
+}
+
+#[async_trait]
+impl Alarms for AlarmMonitor {
+    async fn list(&self) -> ClusterAlarms {
+        let members = self.member.replication.groups().cluster().replica().read().state.members().clone();
+        let me = self.member.replication.groups().me();
+        let peers = members.into_iter().filter(|(node, _)| *node != me);
+        let replies =
+            join_all(peers.map(|(node, member)| async move { (member.name.0, self.request_from(node).await) }));
+        let mut all = ClusterAlarms { alarms: self.active(), unanswered: Vec::new() };
+        for (name, reply) in replies.await {
+            match reply {
+                Some(alarms) => all.alarms.extend(alarms),
+                None => all.unanswered.push(name),
+            }
+        }
+        all.alarms.sort_by_key(|alarm| alarm.since);
+        all
+    }
+}

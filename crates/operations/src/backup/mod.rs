@@ -1,0 +1,6 @@
+//! Creates and restores backups of the whole cluster.
+
+pub mod create;
+mod in_transit;
+mod integrations;
+pub(crate) mod restore;

@@ -1,0 +1,18 @@
+//! The services that operate a cluster member: access control, membership, backups, alarms, statistics, quotas and
+//! the rebalancing of connections.
+//!
+//! Most of them implement a trait of `rollcall-contracts` on the Raft groups. `rollcall-node` builds and runs them.
+
+#![forbid(unsafe_code)]
+
+pub mod access;
+pub mod alarms;
+pub mod backup;
+pub mod disk;
+pub mod errors;
+pub mod membership;
+pub mod quota;
+pub mod rebalance;
+pub mod resources;
+pub mod statistics;
+mod wall_clock;

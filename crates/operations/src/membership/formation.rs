@@ -1,0 +1,179 @@
+//! Obtains an identity for a node with an empty data directory. The node either bootstraps a cluster with its seeds,
+//! adopts the bootstrap that its seeds have already completed, or joins a running cluster.
+
+use crate::{
+    errors::StartError,
+    membership::{joining::JoinResponse, second_cluster::SecondClusterGuard},
+};
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rollcall_cluster::{BootstrapDecision, BootstrapPlan, ClusterBootstrap, Hello, SeedResponse, formation};
+use rollcall_contracts::CallError;
+use rollcall_mesh::{HelloSource, Mesh};
+use rollcall_raft::payload;
+use rollcall_storage::{ClusterId, DataDirectory};
+use rollcall_types::NodeId;
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+const SEED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for one member's response to a join request.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
+/// While the node waits to bootstrap or join a cluster, it logs the reason once per this many polls of the seeds.
+const LOG_INTERVAL_ROUNDS: u32 = 50;
+
+/// The encoded [`Hello`] that this node returns to nodes that query it.
+#[derive(Default)]
+pub struct AdvertisedHello {
+    bytes: ArcSwap<Vec<u8>>,
+}
+
+impl AdvertisedHello {
+    pub fn set(&self, hello: &Hello) -> Result<(), StartError> {
+        let bytes = payload::encode(hello).map_err(|e| StartError::Internal(e.to_string()))?;
+        self.bytes.store(Arc::new(bytes));
+        Ok(())
+    }
+}
+
+impl HelloSource for AdvertisedHello {
+    fn hello(&self) -> Vec<u8> {
+        self.bytes.load().as_ref().clone()
+    }
+}
+
+/// Polls the seeds until this node is a member of a cluster, then stores its identity in the data directory.
+pub async fn bootstrap_or_join(
+    seeds: &[String],
+    offline_record_keep_s: u32,
+    mesh: &Mesh,
+    directory: &DataDirectory,
+    mine: &Hello,
+    guard: &SecondClusterGuard,
+    stop: &CancellationToken,
+) -> Result<(NodeId, ClusterBootstrap), StartError> {
+    let mut rounds = 0u32;
+    loop {
+        let (answers, refusals) = query_seeds(seeds, mesh).await;
+        let reason = match formation::decide(mine, &answers) {
+            BootstrapDecision::Bootstrap(plan) => {
+                match guard.bootstrap_blocker(&plan.cluster_id, plan.members.len()).await {
+                    None => return adopt_plan(plan, offline_record_keep_s, directory, mine),
+                    Some(reason) => reason,
+                }
+            }
+            BootstrapDecision::JoinExisting { cluster_id, node } => {
+                // If this node is one of the bootstrap members but the others finished first, it recomputes their
+                // bootstrap plan. Otherwise it sends a join request.
+                let plan = node.and_then(|_| recompute_bootstrap_plan(mine, &answers, &cluster_id));
+                if let Some(plan) = plan {
+                    return adopt_plan(plan, offline_record_keep_s, directory, mine);
+                }
+                match join(&answers, mesh, mine).await {
+                    Ok(beginning) if beginning.founding.cluster_id == cluster_id => {
+                        directory.set_joining(true)?;
+                        store_identity(directory, beginning.node, &beginning.founding)?;
+                        return Ok((beginning.node, beginning.founding));
+                    }
+                    Ok(_) => "the seeds belong to different clusters".to_owned(),
+                    Err(reason) => reason,
+                }
+            }
+            BootstrapDecision::Wait(reason) => reason,
+            BootstrapDecision::Conflict(sentence) => return Err(StartError::Bootstrap(sentence)),
+        };
+        if rounds.is_multiple_of(LOG_INTERVAL_ROUNDS) {
+            tracing::info!(%reason, "waiting for the cluster");
+            for refusal in refusals {
+                tracing::warn!(%refusal, "a seed rejected this node");
+            }
+        }
+        rounds = rounds.wrapping_add(1);
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return Err(StartError::Stopped),
+            () = tokio::time::sleep(SEED_POLL_INTERVAL) => {}
+        }
+    }
+}
+
+/// Sends a join request to each seed that is a member until one accepts. Otherwise returns the last error.
+async fn join(answers: &[SeedResponse], mesh: &Mesh, mine: &Hello) -> Result<JoinResponse, String> {
+    let request = Bytes::from(payload::encode(mine).map_err(|e| e.to_string())?);
+    let mut reason = "no reachable seed is a cluster member".to_owned();
+    let members = answers.iter().filter(|answer| answer.hello.as_ref().is_some_and(|hello| hello.formed.is_some()));
+    for member in members {
+        match mesh.join(&member.seed, request.clone(), JOIN_TIMEOUT).await {
+            Ok(bytes) => return payload::decode(&bytes).map_err(|e| e.to_string()),
+            Err(error) => reason = error.to_string(),
+        }
+    }
+    Err(reason)
+}
+
+/// Returns the error messages of the seeds that reject this node.
+pub async fn seed_rejections(seeds: &[String], mesh: &Mesh) -> Vec<String> {
+    query_seeds(seeds, mesh).await.1
+}
+
+/// Queries all seeds. Returns their responses and the messages of those that reject this node, e.g. for a different
+/// secret or cluster.
+async fn query_seeds(seeds: &[String], mesh: &Mesh) -> (Vec<SeedResponse>, Vec<String>) {
+    let answers = join_all(seeds.iter().map(async |seed| (seed, mesh.hello(seed, SEED_RESPONSE_TIMEOUT).await))).await;
+    let mut refusals = Vec::new();
+    let answers = answers.into_iter().map(|(seed, answer)| {
+        if let Err(CallError::Refused(sentence)) = &answer {
+            refusals.push(format!("{seed}: {sentence}"));
+        }
+        let hello = answer.ok().and_then(|bytes| payload::decode::<Hello>(&bytes).ok());
+        SeedResponse { seed: seed.clone(), hello }
+    });
+    (answers.collect(), refusals)
+}
+
+/// Recomputes the bootstrap plan from the seeds' self-descriptions. This is needed if the other members bootstrapped
+/// the cluster before this node had reached all of them. Returns the plan only if it yields the existing cluster's id.
+fn recompute_bootstrap_plan(mine: &Hello, answers: &[SeedResponse], cluster_id: &str) -> Option<BootstrapPlan> {
+    let before: Vec<SeedResponse> = answers
+        .iter()
+        .map(|answer| SeedResponse {
+            seed: answer.seed.clone(),
+            hello: answer.hello.clone().map(|hello| Hello { formed: None, ..hello }),
+        })
+        .collect();
+    match formation::decide(mine, &before) {
+        BootstrapDecision::Bootstrap(plan) if plan.cluster_id == cluster_id => Some(plan),
+        _ => None,
+    }
+}
+
+fn adopt_plan(
+    plan: BootstrapPlan,
+    offline_record_keep_s: u32,
+    directory: &DataDirectory,
+    mine: &Hello,
+) -> Result<(NodeId, ClusterBootstrap), StartError> {
+    let me = plan
+        .id_of(mine.directory)
+        .ok_or_else(|| StartError::Internal("this node is not in the bootstrap plan".to_owned()))?;
+    // Users are not stored in the directory's header. The first command of the cluster group creates them.
+    let founding = ClusterBootstrap::new(plan, Vec::new(), Vec::new(), offline_record_keep_s);
+    store_identity(directory, me, &founding)?;
+    Ok((me, founding))
+}
+
+/// Writes the identity to the data directory, which binds the directory to this node and cluster.
+fn store_identity(directory: &DataDirectory, me: NodeId, founding: &ClusterBootstrap) -> Result<(), StartError> {
+    let cluster = parse_cluster_id(&founding.cluster_id)?;
+    let bytes = payload::encode(founding).map_err(|e| StartError::Internal(e.to_string()))?;
+    Ok(directory.set_identity(cluster, me, bytes)?)
+}
+
+/// Parses a hexadecimal cluster id into the form that the data directory stores.
+pub(crate) fn parse_cluster_id(cluster_id: &str) -> Result<ClusterId, StartError> {
+    u128::from_str_radix(cluster_id, 16)
+        .map(ClusterId)
+        .map_err(|_| StartError::Internal(format!("invalid cluster id {cluster_id:?}")))
+}

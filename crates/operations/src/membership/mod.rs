@@ -1,0 +1,12 @@
+//! Bootstraps, joins or rejoins a cluster, and tracks its members.
+
+pub mod bootstrap;
+pub mod formation;
+pub mod join_readiness;
+pub mod joining;
+pub mod management;
+pub mod members;
+pub mod rejoin;
+pub mod second_cluster;
+#[cfg(test)]
+mod stored_test;
