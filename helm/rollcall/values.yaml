@@ -72,6 +72,8 @@ tls:
   enabled: false
   # -- Remove the plaintext ports from the client Services. Pods of this release can still reach them.
   only: false
+  # -- Use TLS on the admin port (8081). The Secret also needs `ca.crt`, and the certificate must cover the full DNS names of the pods and the admin Service, as cert-manager's does. To change this on a running cluster, upgrade with `--no-hooks` and the same `replicas`.
+  admin: false
   # -- Secret with `tls.crt` and `tls.key`. Leave empty if you use cert-manager.
   secretName: ""
   # -- Have cert-manager create the server certificate, using `certManager.issuerRef`.

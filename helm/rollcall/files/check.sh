@@ -5,7 +5,7 @@ set -u
 fail() { echo "check: $*"; exit 1; }
 # Check the password first: a wrong one would otherwise look like unresponsive nodes.
 for host in $HOSTS; do
-    said=$(rollcall nodes --url "http://$host:8081" 2>&1) && break
+    said=$(rollcall nodes --url "$ADMIN_SCHEME://$host:8081" 2>&1) && break
     case $said in
     *"rollcall: 401"* | *"rollcall: 403"*)
         echo "check: $said"
@@ -14,6 +14,8 @@ for host in $HOSTS; do
         ;;
     esac
 done
+# The remaining commands use the plaintext ports.
+unset ROLLCALL_CA_FILE
 # Prints the status of client $2 as reported by host $1: true or false.
 answer() {
     rollcall status "$2" --url "http://$1:8080" --json --retries 20 | sed -n 's/.*"online":\([a-z]*\).*/\1/p'

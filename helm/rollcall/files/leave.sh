@@ -42,7 +42,7 @@ member() {
 until listed; do
     in_time "$ANSWER_SECONDS" ||
         stop "no node responds at $ROLLCALL_ADMIN_URL: $said${line}If the whole cluster is down and this upgrade is meant to" \
-            "fix it, run \`helm upgrade --no-hooks\` and keep the number of replicas unchanged"
+            "fix it, or if it changes tls.admin, run \`helm upgrade --no-hooks\` and keep the number of replicas unchanged"
     sleep 2
 done
 

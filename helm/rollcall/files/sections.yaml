@@ -25,6 +25,7 @@ listeners:
 tls:
   enabled: false
   only: false
+  admin: false
   secretName: ''
   certManager: false
   dnsNames: []

@@ -22,6 +22,14 @@
 {{- end -}}
 {{- end -}}
 
+{{- define "rollcall.adminHost" -}}
+{{ include "rollcall.fullname" . }}-admin.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "rollcall.adminScheme" -}}
+{{ if .Values.tls.admin }}https{{ else }}http{{ end }}
+{{- end -}}
+
 {{- define "rollcall.name" -}}
 {{- default .Chart.Name .Values.nameOverride | trunc 45 | trimSuffix "-" -}}
 {{- end -}}
@@ -269,6 +277,9 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 {{- if and .Values.tls.only (not .Values.tls.enabled) -}}
 {{- fail "tls.only without tls.enabled would expose no client port: set tls.enabled, or unset tls.only" -}}
+{{- end -}}
+{{- if and .Values.tls.admin (not .Values.tls.enabled) -}}
+{{- fail "tls.admin needs a certificate: set tls.enabled" -}}
 {{- end -}}
 {{- if and .Values.listeners.quic (not .Values.tls.enabled) -}}
 {{- fail "listeners.quic needs a certificate: set tls.enabled" -}}

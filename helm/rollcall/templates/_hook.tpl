@@ -45,6 +45,10 @@ containers:
             key: admin-password
       - name: SECRET
         value: {{ include "rollcall.secretName" $root | quote }}
+      {{- if $root.Values.tls.admin }}
+      - name: ROLLCALL_CA_FILE
+        value: /etc/rollcall/tls/ca.crt
+      {{- end }}
       {{- range $key, $value := .env }}
       - name: {{ $key }}
         value: {{ $value | quote }}
@@ -62,6 +66,20 @@ containers:
       {{- include "rollcall.mounts" $node | nindent 6 }}
 volumes:
   {{- include "rollcall.volumes" $node | nindent 2 }}
+    {{- else if and .env $root.Values.tls.admin }}
+    volumeMounts:
+      - name: admin-ca
+        mountPath: /etc/rollcall/tls
+        readOnly: true
+volumes:
+  - name: admin-ca
+    secret:
+      # The script reports a missing file; the pod would otherwise wait for it.
+      optional: true
+      secretName: {{ include "rollcall.tlsSecret" $root }}
+      items:
+        - key: ca.crt
+          path: ca.crt
     {{- end }}
 {{- end -}}
 

@@ -95,6 +95,15 @@
 {{- end }}
 - name: ROLLCALL_LISTENERS__HTTPS
   value: "{{ $address }}:8443"
+{{- if .Values.tls.admin }}
+- name: ROLLCALL_LISTENERS__ADMIN_TLS
+  value: "true"
+# For CLI commands run with `kubectl exec`.
+- name: ROLLCALL_ADMIN_URL
+  value: https://$(ROLLCALL_NODE__ADVERTISE_HOST):8081
+- name: ROLLCALL_CA_FILE
+  value: /etc/rollcall/tls/ca.crt
+{{- end }}
 {{- end }}
 - name: ROLLCALL_LISTENERS__TLS__0__CERT_FILE
   value: /etc/rollcall/tls/tls.crt

@@ -17,6 +17,9 @@ spec:
     - {{ $name }}-{{ . }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
     {{- end }}
     - "*.{{ include "rollcall.domain" . }}"
+    {{- if .Values.tls.admin }}
+    - {{ include "rollcall.adminHost" . }}
+    {{- end }}
     {{- with .Values.tls.dnsNames }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

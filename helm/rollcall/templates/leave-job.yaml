@@ -3,7 +3,7 @@
 # Before an upgrade or a rollback: removes the members whose pods will be deleted. The job reads the member list from Rollcall,
 # so it needs no Kubernetes objects and renders the same without cluster access.
 {{- $env := dict
-  "ROLLCALL_ADMIN_URL" (printf "http://%s-admin.%s.svc.%s:8081" $name .Release.Namespace .Values.clusterDomain)
+  "ROLLCALL_ADMIN_URL" (printf "%s://%s:8081" (include "rollcall.adminScheme" .) (include "rollcall.adminHost" .))
   "PREFIX" $name
   "REPLICAS" (.Values.replicas | toString)
   "COPIES" (.Values.cluster.copies | toString)

@@ -19,6 +19,15 @@ spec:
   endpoints:
     - port: admin
       path: /metrics
+      {{- if .Values.tls.admin }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "rollcall.adminHost" . }}
+        ca:
+          secret:
+            name: {{ include "rollcall.tlsSecret" . }}
+            key: ca.crt
+      {{- end }}
       interval: {{ .Values.metrics.serviceMonitor.interval }}
       relabelings:
         # The alert rules and the dashboard identify clusters and nodes by these labels.

@@ -99,12 +99,18 @@ spec:
             httpGet:
               path: /healthz
               port: admin
+              {{- if .Values.tls.admin }}
+              scheme: HTTPS
+              {{- end }}
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
             httpGet:
               path: /healthz
               port: admin
+              {{- if .Values.tls.admin }}
+              scheme: HTTPS
+              {{- end }}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
@@ -112,6 +118,9 @@ spec:
             httpGet:
               path: /readyz
               port: admin
+              {{- if .Values.tls.admin }}
+              scheme: HTTPS
+              {{- end }}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2

@@ -18,5 +18,5 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation{{ if not .Values.test.keepPod }},hook-succeeded{{ end }}
     helm.sh/hook-output-log-policy: hook-failed
 spec:
-  {{- include "rollcall.hookPod" (dict "root" . "script" (.Files.Get "files/check.sh") "component" "check" "env" (dict "HOSTS" (join " " $hosts))) | nindent 2 }}
+  {{- include "rollcall.hookPod" (dict "root" . "script" (.Files.Get "files/check.sh") "component" "check" "env" (dict "ADMIN_SCHEME" (include "rollcall.adminScheme" .) "HOSTS" (join " " $hosts))) | nindent 2 }}
 {{- end }}
