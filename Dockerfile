@@ -10,14 +10,18 @@ ARG RUNTIME_IMAGE=debian:bookworm-slim
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /build
 COPY . .
+# The commit for `rollcall --version`: the build context has no Git history.
+ARG ROLLCALL_COMMIT
 # Strip the debug information, which is four fifths of the binary.
 RUN cargo build --profile dist --locked --bin rollcall \
  && mkdir -p /image/usr/local/bin \
  && strip -o /image/usr/local/bin/rollcall target/dist/rollcall \
+ && crates/xtask/packaging/licenses /image/usr/share/doc/rollcall \
  && cp deploy/healthcheck /image/usr/local/bin/rollcall-healthcheck \
  && chmod 0755 /image/usr/local/bin/rollcall /image/usr/local/bin/rollcall-healthcheck
 
 FROM ${RUNTIME_IMAGE}
+LABEL org.opencontainers.image.licenses="MIT OR Apache-2.0"
 # The chart and the volumes rely on the numeric id 10001. The user name is only for readability.
 RUN echo 'rollcall:x:10001:10001::/var/lib/rollcall:/usr/sbin/nologin' >> /etc/passwd \
  && echo 'rollcall:x:10001:' >> /etc/group \

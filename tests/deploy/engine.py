@@ -17,8 +17,9 @@ from clients import awaited
 CLONE_NEWNET = 0x40000000
 # What stands in for cargo where the program is not compiled in the container: it hands over the one that was built.
 STAND_IN = """#!/bin/sh
-# The program was built outside; this puts it where a build would.
-[ "$1" = build ] && mkdir -p target/dist && cp /opt/rollcall target/dist/rollcall
+# The program was built outside; this puts it where a build would. It lists no libraries.
+[ "$1" = build ] || exit 0
+mkdir -p target/dist && cp /opt/rollcall target/dist/rollcall
 """
 
 

@@ -97,6 +97,7 @@ class Image(unittest.TestCase):
         members = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
         read = {member.split("/")[0] for member in members} | {"Cargo.toml", "Cargo.lock", "proto"}
         read |= set(re.findall(r"(?<=cp )deploy/\w+", DOCKERFILE))
+        read |= {path.name for path in ROOT.glob("LICENSE-*")}
         # What sources include from outside of the crates.
         for path in (ROOT / "crates").glob("*/src/**/*.rs"):
             for include in re.findall(r'include_(?:str|bytes)!\(\s*"([^"]+)"', path.read_text()):
