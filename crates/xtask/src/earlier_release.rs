@@ -10,12 +10,11 @@ const CACHE_DIR: &str = "target/upgrade";
 /// The file that lists the revisions to test if none is given.
 const RELEASES_FILE: &str = "tests/cluster/previous-release";
 
-/// Returns the given revision, or else all listed releases, newest first. Must run in the repository root.
+/// Returns the revision of the given release or commit, or else of all listed releases, newest first. Must run in the
+/// repository root.
 pub(crate) fn revisions(given: Option<String>) -> Result<Vec<String>, String> {
-    if let Some(revision) = given {
-        return Ok(vec![revision]);
-    }
-    let releases = parse_releases(&std::fs::read_to_string(RELEASES_FILE).map_err(|e| file_error(RELEASES_FILE, &e))?);
+    let listed = std::fs::read_to_string(RELEASES_FILE).map_err(|e| file_error(RELEASES_FILE, &e))?;
+    let releases = select_revisions(&listed, given.as_deref());
     if releases.is_empty() { Err(format!("{RELEASES_FILE} lists no revision")) } else { Ok(releases) }
 }
 
@@ -51,9 +50,14 @@ fn file_error(file: &str, error: &std::io::Error) -> String {
     format!("{file}: {error}")
 }
 
-/// Returns the lines that are neither blank nor comments.
-fn parse_releases(text: &str) -> Vec<String> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
+/// Selects from lines of `VERSION COMMIT`. A name that is not a listed version is left for Git to resolve.
+fn select_revisions(listed: &str, given: Option<&str>) -> Vec<String> {
+    let mut releases = listed.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' '));
+    let Some(name) = given else {
+        return releases.map(|(_, commit)| commit.to_owned()).collect();
+    };
+    let release = releases.find(|(version, _)| *version == name.trim_start_matches('v'));
+    vec![release.map_or(name, |(_, commit)| commit).to_owned()]
 }
 
 fn resolve_commit(revision: &str) -> Result<String, String> {
@@ -87,8 +91,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_that_is_not_a_comment_names_a_release() {
-        assert_eq!(parse_releases("# a\n\n v0.2.0 \nv0.1.0\n"), ["v0.2.0", "v0.1.0"]);
-        assert!(parse_releases("# a\n").is_empty());
+    fn release_numbers_resolve_to_commits_without_tags() {
+        let listed = "# a comment\n\n0.2.0 bbb\n0.1.0 aaa\n";
+        assert_eq!(select_revisions(listed, None), ["bbb", "aaa"]);
+        for (given, revision) in [("0.1.0", "aaa"), ("v0.2.0", "bbb"), ("HEAD~1", "HEAD~1")] {
+            assert_eq!(select_revisions(listed, Some(given)), [revision]);
+        }
+        assert!(select_revisions("# a comment\n", None).is_empty());
     }
 }

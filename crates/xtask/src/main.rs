@@ -13,6 +13,7 @@ mod failures;
 mod fleet;
 mod plan;
 mod properties;
+mod release;
 mod step;
 mod test_filters;
 mod timings;
@@ -167,7 +168,7 @@ enum Command {
     },
     /// Test a rolling upgrade under load: upgrade from an earlier release to this build, roll back, and upgrade again.
     Upgrade {
-        /// The tag or commit to upgrade from; by default each one in `tests/cluster/previous-release`. Its binary is
+        /// The release or commit to upgrade from; by default each one in `tests/cluster/previous-release`. Its binary is
         /// built once and cached.
         #[arg(long, value_name = "REVISION")]
         from: Option<String>,
@@ -212,7 +213,7 @@ enum Command {
     /// Install, scale, disrupt and upgrade the chart on a real three-node Kubernetes cluster on this machine. Requires
     /// root, Go and Debian; the first run builds Kubernetes.
     Kubernetes {
-        /// The tag or commit to upgrade from; by default the newest in `tests/cluster/previous-release`.
+        /// The release or commit to upgrade from; by default the newest in `tests/cluster/previous-release`.
         #[arg(long, value_name = "REVISION")]
         from: Option<String>,
     },
@@ -231,6 +232,9 @@ enum Command {
         #[arg(long, value_name = "PATH")]
         binary: Option<String>,
     },
+    /// Build the archive, the Debian package and the chart in `target/release-files/`, with licenses and checksums.
+    /// Requires Debian's dpkg-dev and binutils.
+    Release(release::Arguments),
     /// Install, upgrade, remove and reinstall the packages on a clean Debian system under systemd. Requires root and
     /// Debian; installs debootstrap and systemd-container if they are missing.
     PackageDrill,
@@ -310,6 +314,7 @@ fn main() -> ExitCode {
         Command::Console => (plan::console(), false),
         Command::Containers { from_source } => (plan::containers(from_source), false),
         Command::Package { binary } => (plan::package(binary.as_deref()), false),
+        Command::Release(arguments) => (release::steps(&arguments), false),
         Command::PackageDrill => (plan::package_drill(), false),
         Command::Chaos { short, cells, seed, seconds, mutants } => {
             let mut arguments = Vec::new();
