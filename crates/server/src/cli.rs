@@ -32,6 +32,7 @@ use std::path::PathBuf;
 #[command(
     name = "rollcall",
     version,
+    long_version = env!("ROLLCALL_LONG_VERSION"),
     max_term_width = 100,
     after_help = "Exit codes: 0 success, 1 failure, 2 usage error."
 )]

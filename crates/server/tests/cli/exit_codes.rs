@@ -51,7 +51,12 @@ fn wrong_usage_ends_with_2() {
         let arguments: Vec<&str> = verb.iter().map(String::as_str).chain(["--no-such-option"]).collect();
         assert_eq!(run(&arguments).status.code(), Some(2), "{verb:?}");
     }
-    assert!(out(&run(&["--version"])).starts_with("rollcall "));
+}
+
+#[test]
+fn only_the_long_version_flag_prints_the_commit() {
+    assert_eq!(out(&run(&["-V"])).trim(), concat!("rollcall ", env!("CARGO_PKG_VERSION")));
+    assert_eq!(out(&run(&["--version"])).trim(), concat!("rollcall ", env!("ROLLCALL_LONG_VERSION")));
 }
 
 /// Every verb in a place where it cannot succeed: nobody listens at `PROBE_CLIENT_ID`, and `/nowhere` does not exist.
