@@ -10,6 +10,7 @@ use actix_web::rt::time::timeout;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use rollcall_api_model::{Backup, Restored};
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{ChunkStream, RestoreError, RestoreOptions, StreamTruncated};
 use rollcall_http_gateway::{
@@ -23,10 +24,8 @@ use rollcall_http_gateway::{
     },
     response::{json, uncached_response},
 };
-use serde::Serialize;
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
-use utoipa::ToSchema;
 
 const CONTENT_TYPE: &str = "application/octet-stream";
 /// Sets the file name that a browser uses for the download.
@@ -37,34 +36,6 @@ const BUFFERED_CHUNKS_MAX: usize = 4;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep discarding a rejected upload, so that the client can read the error response.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A backup file. `docs/operating/back-up.md` describes its format.
-#[derive(ToSchema)]
-#[schema(value_type = String, format = Binary)]
-#[allow(dead_code, reason = "this type exists only for its OpenAPI schema")]
-struct Backup(Vec<u8>);
-
-#[derive(Serialize, ToSchema)]
-struct Restored {
-    /// The backup's id.
-    backup: String,
-    /// Name of the cluster in which the backup was created.
-    cluster: String,
-    /// Number of restored users, policies, block rules, tokens, keys, certificates, resources and audit records.
-    accounts: u64,
-    /// Number of restored clients. All of them are offline.
-    clients: u64,
-    /// Number of restored retained messages.
-    messages: u64,
-    /// Number of restored persistent sessions, excluding expired ones.
-    sessions: u64,
-    /// Number of restored queued messages, counted once per session and excluding expired ones.
-    queued_messages: u64,
-    device_identities: u64,
-    /// What the operator must still do. Omitted if empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
 
 pub(super) async fn respond(
     worker: &Worker,

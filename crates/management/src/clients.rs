@@ -1,12 +1,9 @@
 //! Endpoints to list, inspect and disconnect clients, and to stream their presence events.
 
-use crate::{
-    call::Call,
-    condition,
-    schemas::{ClientPage, ClientPresence},
-};
+use crate::{call::Call, condition};
 use actix_http::{Request, Response};
 use bytes::Bytes;
+use rollcall_api_model::{ClientPage, ClientPresence};
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::Role;
 use rollcall_http_gateway::{

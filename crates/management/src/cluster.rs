@@ -1,37 +1,12 @@
 //! The cluster overview endpoint, served from this node's local state.
 
-use crate::{call::Call, members::Node};
+use crate::{call::Call, members::node_response};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::Cluster;
 use rollcall_contracts::ClusterHealth;
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use serde::Serialize;
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
-
-#[derive(Serialize, ToSchema)]
-struct Cluster {
-    name: String,
-    id: String,
-    /// The Rollcall version of the responding node.
-    version: &'static str,
-    /// The name of the responding node.
-    node: String,
-    /// The name of the cluster group's leader; null if no leader is known.
-    leader: Option<String>,
-    partitions: u16,
-    replicas: u8,
-    lease_ms: u32,
-    /// When the cluster was bootstrapped, as Unix time in milliseconds.
-    formed_at: u64,
-    members: Vec<Node>,
-    /// Present if the responding node cannot reach a quorum. `members` may then be out of date.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    missing_quorum: Option<String>,
-    /// By node id, what must still happen before the cluster can lose another node; omitted if there is nothing.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    missing_redundancy: Option<BTreeMap<String, String>>,
-}
 
 /// Returns the cluster's identity, settings, leader and members.
 #[utoipa::path(
@@ -53,14 +28,14 @@ pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         missing_redundancy: (!missing.is_empty()).then_some(missing),
         name: facts.name,
         id: facts.cluster_id,
-        version: env!("CARGO_PKG_VERSION"),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         node: membership.local_node_name().0,
         leader,
         partitions: facts.partitions,
         replicas: facts.replicas,
         lease_ms,
         formed_at: facts.formed_at.0,
-        members: members.into_iter().map(Node::from_member).collect(),
+        members: members.into_iter().map(node_response).collect(),
     };
     Ok(json(StatusCode::OK, &cluster))
 }

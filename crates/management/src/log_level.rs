@@ -3,24 +3,14 @@
 use crate::{call::Call, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::Level;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const DIRECTIVES_BYTES_MAX: usize = 1024;
 const LEVEL_ERROR: &str =
     "the log level must be error, warn, info, debug, trace or off, or directives such as info,rollcall_raft=debug";
 const BODY_ERROR: &str = "the body must be {\"directives\":\"info\"}, with a log level or a list of directives such as info,rollcall_raft=debug";
-
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct Level {
-    /// A log level (`error`, `warn`, `info`, `debug`, `trace`), or a list with levels per module, such as
-    /// `info,rollcall_raft=debug`.
-    #[schema(max_length = 1024)]
-    directives: String,
-}
 
 /// Returns the log level of the responding node.
 #[utoipa::path(

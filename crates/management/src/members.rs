@@ -3,56 +3,10 @@
 use crate::call::Call;
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{Draining, Leaving, Node, Nodes, Partition, Partitions};
 use rollcall_contracts::{LeaveError, MemberView, PartitionView};
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, response::json};
-use serde::Serialize;
 use std::pin::pin;
-use utoipa::ToSchema;
-
-#[derive(Serialize, ToSchema)]
-struct Nodes {
-    nodes: Vec<Node>,
-}
-
-#[derive(Serialize, ToSchema)]
-pub(super) struct Node {
-    id: u64,
-    name: String,
-    zone: Option<String>,
-    mesh: String,
-    alive: bool,
-    incarnation: Option<u64>,
-    leaving: bool,
-    draining: bool,
-    partitions: u16,
-    votes: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Partitions {
-    partitions: Vec<Partition>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Partition {
-    partition: u16,
-    replicas: Vec<u64>,
-    leader: Option<u64>,
-    moving: bool,
-    /// The replication lag of each node in `replicas`, in log entries. The values are null unless the responding node
-    /// leads the partition.
-    lags: Vec<Option<u64>>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Draining {
-    draining: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Leaving {
-    leaving: bool,
-}
 
 /// Lists the nodes of the cluster.
 #[utoipa::path(
@@ -61,7 +15,7 @@ struct Leaving {
     responses((status = 200, description = "success", body = Nodes)),
 )]
 pub(super) fn nodes(call: &Call<'_>) -> Response<Bytes> {
-    json(StatusCode::OK, &Nodes { nodes: call.deps.membership.members().into_iter().map(Node::from_member).collect() })
+    json(StatusCode::OK, &Nodes { nodes: call.deps.membership.members().into_iter().map(node_response).collect() })
 }
 
 /// Lists the partitions with their replicas and leaders.
@@ -119,20 +73,18 @@ async fn set_draining(call: &Call<'_>, name: &str, drain: bool) -> Result<Respon
     Ok(json(StatusCode::ACCEPTED, &Draining { draining: drain }))
 }
 
-impl Node {
-    pub(super) fn from_member(member: MemberView) -> Self {
-        Node {
-            id: member.id.0,
-            name: member.name.0,
-            zone: member.zone,
-            mesh: member.mesh,
-            alive: member.alive.is_some(),
-            incarnation: member.alive.map(|incarnation| incarnation.0),
-            leaving: member.leaving,
-            draining: member.draining,
-            partitions: member.partitions,
-            votes: member.is_voter,
-        }
+pub(super) fn node_response(member: MemberView) -> Node {
+    Node {
+        id: member.id.0,
+        name: member.name.0,
+        zone: member.zone,
+        mesh: member.mesh,
+        alive: member.alive.is_some(),
+        incarnation: member.alive.map(|incarnation| incarnation.0),
+        leaving: member.leaving,
+        draining: member.draining,
+        partitions: member.partitions,
+        votes: member.is_voter,
     }
 }
 

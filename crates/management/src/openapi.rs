@@ -8,9 +8,7 @@ use crate::{
     alarms, backup, clients, cluster, diagnostics, identities, integration, log_level, members,
     messaging::{interests, messages, retained, sessions, subscriptions, will},
     path::all_routes,
-    quota, rebalance, refusals, resources,
-    schemas::ProblemShape,
-    statistics,
+    quota, rebalance, refusals, resources, statistics,
 };
 use actix_http::{Method, Response, StatusCode};
 use bytes::Bytes;
@@ -144,7 +142,7 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         rebalance::cancel,
         resources::kinds,
     ),
-    components(schemas(ProblemShape)),
+    components(schemas(rollcall_api_model::Problem)),
     modifiers(&ResourcePaths, &CommonFields),
 )]
 struct Description;

@@ -3,40 +3,10 @@
 use crate::call::Call;
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{Limit, Part, Quota};
 use rollcall_contracts::{LimitView, NodeQuotaShare};
 use rollcall_http_gateway::response::json;
 use rollcall_types::NodeId;
-use serde::Serialize;
-use utoipa::ToSchema;
-
-#[derive(Serialize, ToSchema)]
-struct Quota {
-    burst_percent: u32,
-    limits: Vec<Limit>,
-}
-
-/// One limit and its usage. Values are per second for rates, and concurrent counts for connections and subscriptions.
-#[derive(Serialize, ToSchema)]
-struct Limit {
-    /// The key in the configuration section `[limits]`.
-    name: &'static str,
-    /// The configured limit; 0 means unlimited.
-    limit: u32,
-    /// The sum of all nodes' shares of this limit.
-    granted: u64,
-    /// For a rate limit, the requested rate; otherwise the current count. A rate that has no limit is not measured and
-    /// shows 0.
-    demand: u64,
-    nodes: Vec<Part>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Part {
-    node: Option<String>,
-    id: u64,
-    granted: u32,
-    demand: u32,
-}
 
 /// Returns the instance's limits, their usage and each node's share.
 #[utoipa::path(
@@ -55,7 +25,7 @@ pub(super) fn quota(call: &Call<'_>) -> Response<Bytes> {
         demand: part.demand,
     };
     let limit = |LimitView { name, limit, shares }: &LimitView| Limit {
-        name,
+        name: (*name).to_owned(),
         limit: *limit,
         granted: shares.iter().map(|part| u64::from(part.granted)).sum(),
         demand: shares.iter().map(|part| u64::from(part.demand)).sum(),

@@ -3,63 +3,15 @@
 use crate::{call::Call, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{self as api, Rebalance, RebalanceNode, RebalanceRequest, RebalanceResponse};
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{
     NodeConnections, REBALANCE_RATE_DEFAULT, REBALANCE_RATE_MAX, RebalanceOptions, RebalanceState, RebalanceStatus,
 };
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str =
     "the body must be an object with the optional fields rate (1 to 1000) and include_clean_sessions (boolean)";
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct RebalanceRequest {
-    /// The maximum number of disconnects per second; 100 by default.
-    #[schema(minimum = 1, maximum = 1000)]
-    rate: Option<u16>,
-    /// Also moves subscribers with clean sessions, which miss the messages published while they reconnect.
-    #[serde(default)]
-    include_clean_sessions: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct RebalanceResponse {
-    /// The running or latest rebalance. It is forgotten when its coordinator stops.
-    rebalance: Option<Rebalance>,
-    /// The nodes that accept clients.
-    nodes: Vec<RebalanceNode>,
-    /// The nodes that did not respond.
-    unanswered: Vec<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct RebalanceNode {
-    node: String,
-    connections: usize,
-    /// How many more clients the node's limit of open files allows.
-    available: usize,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Rebalance {
-    /// `running`, `balanced`, `cancelled` or `incomplete`.
-    #[schema(value_type = String)]
-    state: RebalanceState,
-    /// Why the rebalance is incomplete.
-    reason: Option<String>,
-    /// Unix time in milliseconds.
-    started_at: u64,
-    /// The node that runs the rebalance.
-    coordinator: String,
-    rate: u16,
-    include_clean_sessions: bool,
-    disconnected: usize,
-    /// The disconnected clients that have connected again, to any node.
-    reconnected: usize,
-}
 
 /// Returns the connections of each node, and the running or latest rebalance.
 #[utoipa::path(
@@ -107,7 +59,12 @@ pub(super) async fn cancel(call: &Call<'_>) -> Result<Response<Bytes>, Problem> 
 
 fn respond(code: StatusCode, status: RebalanceStatus) -> Response<Bytes> {
     let rebalance = status.rebalance.map(|progress| Rebalance {
-        state: progress.state,
+        state: match progress.state {
+            RebalanceState::Running => api::RebalanceState::Running,
+            RebalanceState::Balanced => api::RebalanceState::Balanced,
+            RebalanceState::Cancelled => api::RebalanceState::Cancelled,
+            RebalanceState::Incomplete => api::RebalanceState::Incomplete,
+        },
         reason: progress.reason,
         started_at: progress.started_at,
         coordinator: progress.coordinator,

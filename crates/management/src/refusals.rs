@@ -3,6 +3,7 @@
 use crate::{call::Call, node_names::NodeNames};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{Refusal, Refusals};
 use rollcall_contracts::{REFUSAL_HISTORY_MAX, RefusalQuery, RefusalRecord};
 use rollcall_http_gateway::{
     error_response::Problem,
@@ -10,64 +11,26 @@ use rollcall_http_gateway::{
     response::json,
 };
 use rollcall_types::{CLIENT_ID_BYTES_MAX, NodeId};
-use serde::Serialize;
-use utoipa::ToSchema;
 
 const LIMIT_DEFAULT: u64 = 100;
 const PARAMETERS: &[&str] = &["text", "client_id", "limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are text, client_id and limit";
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = Refusals)]
-struct RefusalsResponse {
-    refusals: Vec<RefusalResponse>,
-    /// Nodes that did not respond. Their denials are missing from the result.
-    unanswered: Vec<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = Refusal)]
-pub(super) struct RefusalResponse {
-    /// When the most recent denial in this entry happened, as Unix time in milliseconds on its node.
-    at: u64,
-    /// The number of similar denials merged into this entry.
-    times: u32,
-    node: String,
-    address: String,
-    /// The client id from the CONNECT packet; null if no CONNECT was received.
-    client_id: Option<String>,
-    username: Option<String>,
-    /// The category, such as `refused` (by the broker), `tls`, `invalid`, `connect_timeout`, `proxy_header` or
-    /// `wait_for_eviction`.
-    cause: String,
-    why: String,
-    /// `connect`, `will`, `publish`, `subscribe` or `packet`.
-    action: &'static str,
-    /// The exact cause, such as `bad_credentials`, `publish_denied` or `packet_too_large`.
-    code: String,
-    /// The topic or filter of the most recent denial.
-    topic: Option<String>,
-    /// The policy or block rule that decided.
-    rule: Option<String>,
-}
-
-impl RefusalResponse {
-    pub(super) fn new((node, record): (Option<NodeId>, RefusalRecord), names: &NodeNames) -> Self {
-        let RefusalRecord { refusal, detail } = record;
-        RefusalResponse {
-            at: refusal.at_ms,
-            times: refusal.times,
-            node: names.node_name(node),
-            address: refusal.address,
-            client_id: refusal.client_id,
-            username: refusal.username,
-            cause: refusal.cause,
-            why: refusal.why,
-            action: detail.action.name(),
-            code: detail.code,
-            topic: detail.topic,
-            rule: detail.rule,
-        }
+pub(super) fn refusal_response((node, record): (Option<NodeId>, RefusalRecord), names: &NodeNames) -> Refusal {
+    let RefusalRecord { refusal, detail } = record;
+    Refusal {
+        at: refusal.at_ms,
+        times: refusal.times,
+        node: names.node_name(node),
+        address: refusal.address,
+        client_id: refusal.client_id,
+        username: refusal.username,
+        cause: refusal.cause,
+        why: refusal.why,
+        action: detail.action.name().to_owned(),
+        code: detail.code,
+        topic: detail.topic,
+        rule: detail.rule,
     }
 }
 
@@ -76,7 +39,7 @@ impl RefusalResponse {
     get,
     path = "/api/v1/refusals",
     params(("text" = Option<String>, Query, description = "only entries whose client id, user name, address or topic contains this text"), ("client_id" = Option<String>, Query, description = "only entries with exactly this client id"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = RefusalsResponse)),
+    responses((status = 200, description = "success", body = Refusals)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
@@ -93,7 +56,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let found = call.in_runtime(call.deps.refusals.refusals(&query)).await;
     let names = NodeNames::new(call);
-    let refusals = found.refusals.into_iter().map(|record| RefusalResponse::new(record, &names)).collect();
+    let refusals = found.refusals.into_iter().map(|record| refusal_response(record, &names)).collect();
     let unanswered = names.missing(&found.unresponsive_nodes);
-    Ok(json(StatusCode::OK, &RefusalsResponse { refusals, unanswered }))
+    Ok(json(StatusCode::OK, &Refusals { refusals, unanswered }))
 }

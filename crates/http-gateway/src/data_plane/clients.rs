@@ -1,7 +1,7 @@
 //! `GET /clients`: lists clients in id order, with filters and pagination. The management API uses the same code.
 
 use crate::{
-    data_plane::{presence::ClientView, worker::Worker},
+    data_plane::{presence::client_response, worker::Worker},
     error_response::Problem,
     in_runtime::InRuntime,
     request::{
@@ -12,10 +12,10 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{self as api, ClientPage};
 use rollcall_contracts::{ClientListQuery, ClientsPage, ListedClient, StatusError};
 use rollcall_presence::PageCursor;
 use rollcall_types::{ClusterTime, NodeName};
-use serde::Serialize;
 use std::{
     pin::pin,
     time::{Duration, Instant},
@@ -34,25 +34,9 @@ const MANAGEMENT_PARAMETERS: &[&str] = &["prefix", "node", "username", "online",
 const UNKNOWN_MANAGEMENT_PARAMETER_ERROR: &str =
     "unknown query parameter; valid parameters are prefix, node, username, online, since, limit and cursor";
 
-#[derive(Serialize)]
-struct ClientListResponse<'a> {
-    clients: Vec<ClientListEntry<'a>>,
-    cursor: Option<String>,
-}
-
-#[derive(Serialize)]
-struct ClientListEntry<'a> {
-    #[serde(flatten)]
-    client: ClientView<'a>,
-    partition: u16,
-    index: u64,
-}
-
-impl<'a> ClientListEntry<'a> {
-    fn new(listed: &'a ListedClient) -> Self {
-        let ListedClient { client, partition, index } = listed;
-        ClientListEntry { client: ClientView::new(client), partition: partition.0, index: index.0 }
-    }
+fn list_entry(listed: &ListedClient) -> api::ListedClient {
+    let ListedClient { client, partition, index } = listed;
+    api::ListedClient { client: client_response(client), partition: partition.0, index: index.0 }
 }
 
 impl Worker {
@@ -109,10 +93,7 @@ impl Worker {
             }
         };
         let cursor = next.map(|behind| cursor::encode(&self.cluster_name, &query, &behind));
-        Ok(json(
-            StatusCode::OK,
-            &ClientListResponse { clients: clients.iter().map(ClientListEntry::new).collect(), cursor },
-        ))
+        Ok(json(StatusCode::OK, &ClientPage { clients: clients.iter().map(list_entry).collect(), cursor }))
     }
 }
 

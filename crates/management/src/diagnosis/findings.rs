@@ -1,13 +1,12 @@
 //! Derives what is wrong with a client from its denials, connections and session.
 
+use rollcall_api_model::Finding;
 use rollcall_contracts::{
     ClientActivity, ConnectionRecord, KnownClient, PersistentSession, RefusalRecord, RefusedAction, SubscriptionState,
     filter_advice,
 };
 use rollcall_types::DisconnectReason;
-use serde::Serialize;
 use std::{cmp::Reverse, collections::BTreeSet};
-use utoipa::ToSchema;
 
 /// The undelivered messages of older connections say little about the client's current state.
 const INSPECTED_CONNECTIONS_MAX: usize = 2;
@@ -15,15 +14,6 @@ const INSPECTED_CONNECTIONS_MAX: usize = 2;
 const TAKEOVERS_MIN: usize = 3;
 const TAKEOVER_WINDOW_MINUTES: u64 = 10;
 const QUEUE_FULL: &str = "queue_full";
-
-#[derive(Serialize, ToSchema, PartialEq, Eq, Debug)]
-pub(crate) struct Finding {
-    /// A stable name, such as `bad_credentials`, `publish_denied`, `queue_full` or `no_subscriber`.
-    cause: String,
-    message: String,
-    /// When it last happened; null for a state, or if the time is unknown.
-    at: Option<u64>,
-}
 
 /// Applies all rules to what is known about one client.
 pub(crate) fn diagnose<'a>(

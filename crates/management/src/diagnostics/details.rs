@@ -1,100 +1,42 @@
 //! The endpoint that gathers everything known about one client.
 
-use super::{
-    queue::{self, Queue},
-    unix_ms,
-};
+use super::{queue, unix_ms};
 use crate::{
     call::Call,
     clients::path_client_id,
-    diagnosis::findings::{Finding, diagnose},
-    messaging::{sessions::Session, subscriptions::Subscription, will::Will},
+    diagnosis::findings::diagnose,
+    messaging::{sessions::session_response, subscriptions::subscription_with_state, will::will_response},
     node_names::NodeNames,
-    refusals::RefusalResponse,
-    schemas::ClientPresence,
+    refusals::refusal_response,
 };
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use rollcall_api_model::{ClientDetails, OpenConnection, RecentConnection};
 use rollcall_contracts::{ConnectionRecord, ControlError, RefusalQuery};
-use rollcall_http_gateway::{data_plane::presence::PresenceResponse, error_response::Problem, response::json};
-use serde::Serialize;
+use rollcall_http_gateway::{data_plane::presence::presence_response, error_response::Problem, response::json};
 use std::time::Duration;
 use tokio::time::timeout;
-use utoipa::ToSchema;
 
 const REFUSALS_MAX: usize = 50;
 /// A part that takes longer is reported as unavailable, so that the other parts are still shown.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Serialize, ToSchema)]
-struct ClientDetails<'a> {
-    client_id: &'a str,
-    #[schema(value_type = Option<ClientPresence>)]
-    presence: Option<PresenceResponse<'a>>,
-    connection: Option<OpenConnection>,
-    session: Option<Session>,
-    subscriptions: Vec<Subscription>,
-    will: Option<Will>,
-    queue: Option<Queue>,
-    refusals: Vec<RefusalResponse>,
-    /// The open and the recently closed connections, newest first.
-    connections: Vec<RecentConnection>,
-    /// What is wrong with this client, newest first.
-    findings: Vec<Finding>,
-    /// The parts and nodes that did not respond. With `presence`, the client's status is unknown, not offline.
-    unavailable: Vec<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct OpenConnection {
-    node: String,
-    address: String,
-    /// Empty for an anonymous client.
-    username: String,
-    protocol_version: u8,
-    keep_alive: u16,
-    connected_at: u64,
-    /// Messages that were sent to the client and not acknowledged yet.
-    in_flight: u32,
-}
-
-impl OpenConnection {
-    fn new(node: String, record: &ConnectionRecord) -> Self {
-        OpenConnection {
-            node,
-            address: record.address.clone(),
-            username: record.username.clone(),
-            protocol_version: record.protocol_version,
-            keep_alive: record.keep_alive_s,
-            connected_at: record.connected_at_ms,
-            in_flight: record.in_flight,
-        }
+fn open_connection(node: String, record: &ConnectionRecord) -> OpenConnection {
+    OpenConnection {
+        node,
+        address: record.address.clone(),
+        username: record.username.clone(),
+        protocol_version: record.protocol_version,
+        keep_alive: record.keep_alive_s,
+        connected_at: record.connected_at_ms,
+        in_flight: record.in_flight,
     }
 }
 
-#[derive(Serialize, ToSchema)]
-struct RecentConnection {
-    node: String,
-    address: String,
-    connected_at: u64,
-    /// Null while the connection is open.
-    disconnected_at: Option<u64>,
-    /// The disconnect reason; null while the connection is open.
-    reason: Option<String>,
-}
-
-impl RecentConnection {
-    fn new(node: String, record: ConnectionRecord) -> Self {
-        let (disconnected_at, reason) = record.end.map(|end| (end.at_ms, end.reason)).unzip();
-        RecentConnection {
-            node,
-            address: record.address,
-            connected_at: record.connected_at_ms,
-            disconnected_at,
-            reason,
-        }
-    }
+fn recent_connection(node: String, record: ConnectionRecord) -> RecentConnection {
+    let (disconnected_at, reason) = record.end.map(|end| (end.at_ms, end.reason)).unzip();
+    RecentConnection { node, address: record.address, connected_at: record.connected_at_ms, disconnected_at, reason }
 }
 
 /// Returns a client's presence, connections, session, queue and denials, and what is wrong with it.
@@ -137,18 +79,18 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
     let records = refusals.refusals.iter().map(|(_, record)| record);
     let findings = diagnose(known, records, &activity, session.as_ref(), &subscriptions, unix_ms());
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
-    let connection = open.map(|(node, record)| OpenConnection::new(names.node_name(*node), record));
+    let connection = open.map(|(node, record)| open_connection(names.node_name(*node), record));
     let connections = activity.connections.into_iter();
     let details = ClientDetails {
-        client_id: id.as_str(),
-        presence: presence.as_ref().map(|presence| PresenceResponse::new(&id, presence)),
+        client_id: id.as_str().to_owned(),
+        presence: presence.as_ref().map(|presence| presence_response(&id, presence)),
         connection,
-        session: session.map(Session::from),
-        subscriptions: subscriptions.into_iter().map(Subscription::with_state).collect(),
-        will: will.map(Will::from),
-        queue: queue.map(Queue::from),
-        refusals: refusals.refusals.into_iter().map(|record| RefusalResponse::new(record, &names)).collect(),
-        connections: connections.map(|(node, record)| RecentConnection::new(names.node_name(node), record)).collect(),
+        session: session.map(session_response),
+        subscriptions: subscriptions.into_iter().map(subscription_with_state).collect(),
+        will: will.map(will_response),
+        queue: queue.map(queue::queue_response),
+        refusals: refusals.refusals.into_iter().map(|record| refusal_response(record, &names)).collect(),
+        connections: connections.map(|(node, record)| recent_connection(names.node_name(node), record)).collect(),
         findings,
         unavailable,
     };

@@ -4,6 +4,7 @@ use crate::{call::Call, json_body::with_cause, node_names::NodeNames};
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
+use rollcall_api_model::Notice;
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{LiveEvent, LiveStreamError, Role, StatusError, StreamTruncated};
 use rollcall_http_gateway::{
@@ -161,12 +162,7 @@ async fn until_true(flag: &mut watch::Receiver<bool>) {
 }
 
 fn notice(notice: &str, message: &str) -> Bytes {
-    #[derive(Serialize)]
-    struct Notice<'a> {
-        notice: &'a str,
-        message: &'a str,
-    }
-    json_line(&Notice { notice, message })
+    json_line(&Notice { notice: notice.to_owned(), message: message.to_owned() })
 }
 
 fn json_line(value: &impl Serialize) -> Bytes {

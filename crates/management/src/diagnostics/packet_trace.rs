@@ -7,6 +7,7 @@ use crate::{
     node_names::NodeNames,
 };
 use actix_http::{Request, Response};
+use rollcall_api_model::PacketLine;
 use rollcall_contracts::{PacketFilter, TRACED_PAYLOAD_BYTES_MAX, TracedPacket};
 use rollcall_http_gateway::{
     body::Body,
@@ -15,7 +16,6 @@ use rollcall_http_gateway::{
     request::parameters::{BadParameter, Parameters, query_client_id},
 };
 use rollcall_types::{CLIENT_ID_BYTES_MAX, NodeId, check_topic_filter, split_shared};
-use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 
 const SECONDS_DEFAULT: u64 = 60;
@@ -25,22 +25,6 @@ const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters
 const TOPIC_ERROR: &str = "topic must be a valid topic filter, such as fleet/+/state or fleet/#, and not a shared \
                            subscription";
 
-#[derive(Serialize)]
-struct PacketLine {
-    at: u64,
-    node: String,
-    client_id: String,
-    address: String,
-    direction: &'static str,
-    packet: String,
-    summary: String,
-    topic: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload_base64: Option<String>,
-}
-
 fn packet_line((node, packet): (Option<NodeId>, TracedPacket), names: &NodeNames) -> PacketLine {
     let shown = packet.payload.map(|payload| payload_prefix(&payload, TRACED_PAYLOAD_BYTES_MAX).to_vec());
     let (payload, payload_base64) = shown.map(payload_fields).unwrap_or_default();
@@ -49,7 +33,7 @@ fn packet_line((node, packet): (Option<NodeId>, TracedPacket), names: &NodeNames
         node: names.node_name(node),
         client_id: packet.client_id,
         address: packet.address,
-        direction: if packet.is_inbound { "in" } else { "out" },
+        direction: String::from(if packet.is_inbound { "in" } else { "out" }),
         packet: packet.packet,
         summary: packet.summary,
         topic: packet.topic,

@@ -3,15 +3,14 @@
 use crate::{
     call::Call,
     clients::path_client_id,
-    messaging::message::{MessageResponse, payload_prefix},
+    messaging::message::{message_response, payload_prefix},
 };
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{Queue, QueuedMessage};
 use rollcall_contracts::QueuedMessages;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_types::Message;
-use serde::Serialize;
-use utoipa::ToSchema;
 
 pub(super) const LIMIT_DEFAULT: usize = 20;
 const LIMIT_MAX: u64 = 100;
@@ -19,26 +18,8 @@ const PAYLOAD_BYTES_MAX: usize = 4096;
 const PARAMETERS: &[&str] = &["limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; the only valid parameter is limit";
 
-#[derive(Serialize, ToSchema)]
-pub(super) struct Queue {
-    /// Oldest first, including those in flight. Payloads are truncated to 4 KiB.
-    messages: Vec<QueuedMessage>,
-    /// The number of messages in the whole queue.
-    total: u32,
-}
-
-#[derive(Serialize, ToSchema)]
-struct QueuedMessage {
-    #[serde(flatten)]
-    message: MessageResponse,
-    /// The size of the whole payload.
-    bytes: usize,
-}
-
-impl From<QueuedMessages> for Queue {
-    fn from(queued: QueuedMessages) -> Self {
-        Queue { messages: queued.messages.iter().map(|message| truncated(message)).collect(), total: queued.total }
-    }
+pub(crate) fn queue_response(queued: QueuedMessages) -> Queue {
+    Queue { messages: queued.messages.iter().map(|message| truncated(message)).collect(), total: queued.total }
 }
 
 fn truncated(message: &Message) -> QueuedMessage {
@@ -49,7 +30,7 @@ fn truncated(message: &Message) -> QueuedMessage {
         retain: message.retain,
         properties: message.properties.clone(),
     };
-    QueuedMessage { message: MessageResponse::from_message(shown), bytes: message.payload.len() }
+    QueuedMessage { message: message_response(shown), bytes: message.payload.len() }
 }
 
 /// Returns the oldest queued messages of a persistent session, without removing them.
@@ -66,5 +47,5 @@ pub(crate) async fn list(call: &Call<'_>, client: &str) -> Result<Response<Bytes
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(LIMIT_DEFAULT);
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let queued = call.in_runtime(call.deps.diagnostics.queued_messages(&client_id, limit)).await?;
-    Ok(json(StatusCode::OK, &Queue::from(queued)))
+    Ok(json(StatusCode::OK, &queue_response(queued)))
 }

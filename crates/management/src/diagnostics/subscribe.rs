@@ -4,9 +4,10 @@
 use super::{live_stream::LiveStream, unix_ms};
 use crate::{
     call::Call,
-    messaging::{message::MessageResponse, subscriptions::qos_from_number},
+    messaging::{message::message_response, subscriptions::qos_from_number},
 };
 use actix_http::{Request, Response};
+use rollcall_api_model::MessageLine;
 use rollcall_http_gateway::{
     body::Body,
     data_plane::publish::check_topic_limits,
@@ -14,20 +15,12 @@ use rollcall_http_gateway::{
     request::parameters::{BadParameter, Parameters},
 };
 use rollcall_types::{QoS, check_topic_filter};
-use serde::Serialize;
 use std::sync::Arc;
 
 const PARAMETERS: &[&str] = &["filter", "qos"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are filter and qos";
 const FILTER_ERROR: &str = "filter is required and must be a valid topic filter, such as fleet/+/state or fleet/#; \
                             URL-encode + as %2B and # as %23";
-
-#[derive(Serialize)]
-struct MessageLine {
-    at: u64,
-    #[serde(flatten)]
-    message: MessageResponse,
-}
 
 /// Subscribes to a topic filter, and streams its retained messages and then its new messages.
 #[utoipa::path(
@@ -50,7 +43,7 @@ pub(crate) async fn stream(call: &Call<'_>, request: &Request) -> Result<Respons
             None => format!("Subscribed to {filter}."),
         },
         duration: None,
-        to_line: |message, _| MessageLine { at: unix_ms(), message: MessageResponse::from_message(message) },
+        to_line: |message, _| MessageLine { at: unix_ms(), message: message_response(message) },
     };
     stream.open(call, request, Arc::clone(&call.deps.diagnostics).subscribe(filter.to_owned(), qos)).await
 }

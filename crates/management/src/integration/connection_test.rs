@@ -11,19 +11,10 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::ConnectionTest;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_resources::{DynResourceKind, ResourceKind, SinkKind, SourceKind, integration::ConnectorSettings};
-use serde::Serialize;
-use utoipa::ToSchema;
-
-#[derive(Serialize, ToSchema)]
-struct ConnectionTest {
-    connected: bool,
-    endpoint: String,
-    /// Why the connection failed.
-    error: Option<String>,
-}
 
 /// Connects with a sink's settings, without storing them or sending a record. The body is that of a PUT.
 #[utoipa::path(

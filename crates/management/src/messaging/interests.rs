@@ -3,6 +3,7 @@
 use crate::{call::Call, node_names::NodeNames};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{SharedGroup, SharedGroupMember, SharedGroups, Topic, Topics};
 use rollcall_contracts::{Interest, InterestPage, InterestQuery, NodeInterest};
 use rollcall_http_gateway::{
     error_response::Problem,
@@ -11,69 +12,13 @@ use rollcall_http_gateway::{
     response::json,
 };
 use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_share_key, split_shared};
-use serde::Serialize;
 use std::{collections::BTreeSet, pin::pin};
-use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, after and limit";
 const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
-
-#[derive(Serialize, ToSchema)]
-struct Topics {
-    topics: Vec<Topic>,
-    /// The value of `after` for the next page; null on the last page.
-    next: Option<String>,
-    /// Nodes and inbox groups that did not respond. Their subscriptions are missing from the result.
-    unanswered: Vec<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Topic {
-    filter: String,
-    /// Distinguishes shared subscriptions that differ only in their `$where` condition; omitted if there is none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    condition_id: Option<String>,
-    nodes: Vec<String>,
-    /// The number of subscriptions across all nodes.
-    subscriptions: u64,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = SharedGroups)]
-struct Groups {
-    shared_groups: Vec<Group>,
-    /// The value of `after` for the next page; null on the last page.
-    next: Option<String>,
-    /// Nodes and inbox groups that did not respond. Their subscriptions are missing from the result.
-    unanswered: Vec<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = SharedGroup)]
-struct Group {
-    group: String,
-    filter: String,
-    /// Distinguishes groups that differ only in their `$where` condition; omitted if there is none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    condition_id: Option<String>,
-    members: Vec<Member>,
-    /// True if the group has more members than `members` lists.
-    more_members: bool,
-    /// The number of unacknowledged messages of the listed members.
-    lag: u64,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = SharedGroupMember)]
-struct Member {
-    client_id: String,
-    node: String,
-    connected: bool,
-    lag: u64,
-}
 
 impl NodeNames {
     fn unique_names(&self, at: &[NodeInterest]) -> Vec<String> {
@@ -131,7 +76,7 @@ pub(crate) async fn topics(call: &Call<'_>) -> Result<Response<Bytes>, Problem> 
     get,
     path = "/api/v1/shared-groups",
     params(("prefix" = Option<String>, Query, description = "only entries that start with this prefix"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = Groups)),
+    responses((status = 200, description = "success", body = SharedGroups)),
 )]
 pub(crate) async fn shared_groups(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let InterestPage { interests, next, unresponsive_nodes: silent, unresponsive_groups: silent_groups } =
@@ -139,10 +84,10 @@ pub(crate) async fn shared_groups(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     let names = NodeNames::new(call);
     let shared_groups = interests.into_iter().filter_map(|interest| shared_group(interest, &names)).collect();
     let unanswered = names.unresponsive_names(silent, silent_groups);
-    Ok(json(StatusCode::OK, &Groups { shared_groups, next, unanswered }))
+    Ok(json(StatusCode::OK, &SharedGroups { shared_groups, next, unanswered }))
 }
 
-fn shared_group(interest: Interest, names: &NodeNames) -> Option<Group> {
+fn shared_group(interest: Interest, names: &NodeNames) -> Option<SharedGroup> {
     let (whole, condition_id) = split_share_key(&interest.filter);
     let (group, filter) = split_shared(&whole)?;
     let (group, filter, condition_id) = (group.to_owned(), filter.to_owned(), condition_id.map(str::to_owned));
@@ -150,7 +95,7 @@ fn shared_group(interest: Interest, names: &NodeNames) -> Option<Group> {
     let mut members = Vec::new();
     for at in interest.nodes {
         let node = names.node_name(at.node);
-        members.extend(at.members.into_iter().map(|member| Member {
+        members.extend(at.members.into_iter().map(|member| SharedGroupMember {
             client_id: member.client_id.as_str().to_owned(),
             node: node.clone(),
             connected: member.connected,
@@ -158,5 +103,5 @@ fn shared_group(interest: Interest, names: &NodeNames) -> Option<Group> {
         }));
     }
     let lag = members.iter().map(|member| member.lag).sum();
-    Some(Group { group, filter, condition_id, members, more_members, lag })
+    Some(SharedGroup { group, filter, condition_id, members, more_members, lag })
 }

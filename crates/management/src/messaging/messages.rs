@@ -1,9 +1,10 @@
 //! Publishes an operator's message through the same code path as client messages. Policies do not apply, but the
 //! broker's reserved topics are still rejected.
 
-use crate::{call::Call, condition, messaging::message::MessageRequest};
+use crate::{call::Call, condition, messaging::message::into_message};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{GivenMessage, Published};
 use rollcall_contracts::{Account, HttpPublisher};
 use rollcall_http_gateway::{
     data_plane::publish::{MESSAGE_BYTES_MIN, new_message_id, validate_size, validate_topic},
@@ -12,26 +13,18 @@ use rollcall_http_gateway::{
     request::{body, client_id_path::parse_client_id},
     response::json,
 };
-use serde::Serialize;
 use std::{pin::pin, sync::Arc};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"topic\":\"…\",\"payload\":\"…\" or \"payload_base64\":\"…\",\"qos\":0|1|2,\"retain\":false,\"client_id\":\"…\",\"properties\":{…}}; topic is required";
 const DEFAULT_CLIENT_ID: &str = "management";
 /// Extra body size allowed for the topic, the properties and the field names.
 const BODY_OVERHEAD_BYTES: usize = 256 * 1024;
 
-#[derive(Serialize, ToSchema)]
-struct Published {
-    /// True if the message matched a subscriber, or may have matched one on another node.
-    matched: bool,
-}
-
 /// Publishes a message.
 #[utoipa::path(
     post,
     path = "/api/v1/messages",
-    request_body = MessageRequest,
+    request_body = GivenMessage,
     responses((status = 200, description = "success", body = Published), (status = 204, description = "valid, in a dry run")),
 )]
 pub(crate) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
@@ -44,11 +37,11 @@ pub(crate) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Re
     let _permits =
         changes.payload_permits.try_acquire_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
     let bytes = body::read(request, body_bytes_max, Problem::MESSAGE_TOO_LARGE).await?;
-    let given: MessageRequest =
+    let given: GivenMessage =
         serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(BODY_ERROR))?;
     let client_id =
         parse_client_id(given.client_id.as_deref().unwrap_or(DEFAULT_CLIENT_ID), call.worker.client_id_bytes_max)?;
-    let (dry_run, message) = (given.dry_run, given.into_message()?);
+    let (dry_run, message) = (given.dry_run, into_message(given)?);
     validate_topic(&message.topic, changes.publish)?;
     if message.payload.len() > most {
         return Err(Problem::PAYLOAD_TOO_LARGE);

@@ -1,9 +1,10 @@
 //! Endpoints to list, read and delete retained messages.
 
-use crate::{call::Call, condition, messaging::message::MessageResponse};
+use crate::{call::Call, condition, messaging::message::message_response};
 use actix_http::{Response, StatusCode};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use rollcall_api_model::{self as api, RetainedMessages};
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{RetainedPage, RetainedPosition};
 use rollcall_http_gateway::{
@@ -13,9 +14,7 @@ use rollcall_http_gateway::{
     response::json,
 };
 use rollcall_types::{Message, MessageProperties, QoS, check_topic_filter, check_topic_name, split_shared};
-use serde::Serialize;
 use std::{pin::pin, sync::Arc};
-use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -26,13 +25,6 @@ const PARAMETERS: &[&str] = &["filter", "prefix", "limit", "cursor"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are filter, prefix, limit and cursor";
 const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 const FILTER_ERROR: &str = "filter must be a valid topic filter, and not a shared subscription";
-
-#[derive(Serialize, ToSchema)]
-struct RetainedMessages {
-    retained: Vec<MessageResponse>,
-    /// The value of `cursor` for the next page; null on the last page. Earlier pages may be short or empty.
-    cursor: Option<String>,
-}
 
 /// Lists the retained messages that match a topic filter.
 #[utoipa::path(
@@ -78,7 +70,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let cursor = place.map(|place| encode_cursor(&place));
     Ok(json(
         StatusCode::OK,
-        &RetainedMessages { retained: retained.into_iter().map(MessageResponse::from_message).collect(), cursor },
+        &RetainedMessages { retained: retained.into_iter().map(message_response).collect(), cursor },
     ))
 }
 
@@ -108,10 +100,10 @@ async fn find(call: &Call<'_>, topic: &str) -> Result<Message, Problem> {
     get,
     path = "/api/v1/retained/{topic}",
     params(("topic" = String, Path, description = "the topic, URL-encoded as one path segment", min_length = 1)),
-    responses((status = 200, description = "success", body = MessageResponse)),
+    responses((status = 200, description = "success", body = api::Message)),
 )]
 pub(crate) async fn get(call: &Call<'_>, topic: &str) -> Result<Response<Bytes>, Problem> {
-    Ok(json(StatusCode::OK, &MessageResponse::from_message(find(call, topic).await?)))
+    Ok(json(StatusCode::OK, &message_response(find(call, topic).await?)))
 }
 
 /// Deletes a retained message.

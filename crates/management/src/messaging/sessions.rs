@@ -3,6 +3,7 @@
 use crate::{call::Call, clients::path_client_id, condition};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{Session, Sessions};
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{ControlError, PersistentSession};
 use rollcall_http_gateway::{
@@ -12,54 +13,23 @@ use rollcall_http_gateway::{
     response::json,
 };
 use rollcall_types::ClientId;
-use serde::Serialize;
 use std::pin::pin;
-use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["after", "limit"];
 
-#[derive(Serialize, ToSchema)]
-struct Sessions {
-    sessions: Vec<Session>,
-    /// The value of `after` for the next page; null on the last page.
-    next: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-pub(crate) struct Session {
-    client_id: String,
-    /// The client's user name; empty for an anonymous client.
-    username: String,
-    /// Whether a connection holds the session. To check presence, use the status query instead.
-    connected: bool,
-    subscriptions: usize,
-    /// QoS 1 and 2 messages that the client has not acknowledged.
-    queued_messages: u32,
-    queued_bytes: u64,
-    /// The number of messages dropped because the session's queue was full.
-    dropped_messages: u64,
-    /// The session expiry interval in seconds; 4294967295 means that the session never expires.
-    #[schema(value_type = u64)]
-    expiry_s: u32,
-    /// Milliseconds until the session expires; null while the client is connected, or if the session never expires.
-    expires_in_ms: Option<u64>,
-}
-
-impl From<PersistentSession> for Session {
-    fn from(session: PersistentSession) -> Self {
-        Session {
-            client_id: session.client_id.as_str().to_owned(),
-            username: session.username.to_string(),
-            connected: session.expires_in_ms.is_none(),
-            subscriptions: session.subscriptions,
-            queued_messages: session.queued_messages,
-            queued_bytes: session.queued_bytes,
-            dropped_messages: session.dropped_messages,
-            expiry_s: session.expiry_s,
-            expires_in_ms: session.expires_in_ms.filter(|_| session.expiry_s != u32::MAX),
-        }
+pub(crate) fn session_response(session: PersistentSession) -> Session {
+    Session {
+        client_id: session.client_id.as_str().to_owned(),
+        username: session.username.to_string(),
+        connected: session.expires_in_ms.is_none(),
+        subscriptions: session.subscriptions,
+        queued_messages: session.queued_messages,
+        queued_bytes: session.queued_bytes,
+        dropped_messages: session.dropped_messages,
+        expiry_s: session.expiry_s,
+        expires_in_ms: session.expires_in_ms.filter(|_| session.expiry_s != u32::MAX),
     }
 }
 
@@ -83,7 +53,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let future = pin!(call.deps.clients.persistent_sessions(after, usize::try_from(limit).unwrap_or(1)));
     let page = InRuntime { runtime: &call.deps.runtime, future }.await?;
-    let sessions = page.sessions.into_iter().map(Session::from).collect();
+    let sessions = page.sessions.into_iter().map(session_response).collect();
     Ok(json(StatusCode::OK, &Sessions { sessions, next: page.next.map(|id| id.as_str().to_owned()) }))
 }
 
@@ -98,7 +68,7 @@ pub(crate) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, 
     let client_id = path_client_id(call, text)?;
     let future = pin!(call.deps.clients.persistent_session(&client_id));
     let session = InRuntime { runtime: &call.deps.runtime, future }.await?;
-    Ok(json(StatusCode::OK, &Session::from(session)))
+    Ok(json(StatusCode::OK, &session_response(session)))
 }
 
 /// Deletes a client's session with its subscriptions and queued messages, and closes its connection.

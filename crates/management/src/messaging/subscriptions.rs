@@ -3,6 +3,7 @@
 use crate::{call::Call, clients::path_client_id, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{GivenSubscription, Subscription, Subscriptions};
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{ControlError, SubscriptionState};
 use rollcall_expression::Condition;
@@ -10,9 +11,7 @@ use rollcall_http_gateway::{
     data_plane::publish::check_topic_limits, error_response::Problem, in_runtime::InRuntime, response::json,
 };
 use rollcall_types::{ClientId, QoS, check_topic_filter};
-use serde::{Deserialize, Serialize};
 use std::{num::NonZeroU32, pin::pin, sync::Arc};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…,\"where\":\"…\"}; filter is required unless it is in the path";
 const OFFLINE_ERROR: &str = "the client is not connected; to subscribe an offline session, upgrade all nodes and turn \
@@ -21,60 +20,19 @@ const OFFLINE_ERROR: &str = "the client is not connected; to subscribe an offlin
 const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
 const SUBSCRIPTION_ID_ERROR: &str = "subscription_id must be from 1 to 268435455";
 
-#[derive(Serialize, ToSchema)]
-struct Subscriptions {
-    subscriptions: Vec<Subscription>,
+pub(crate) fn subscription_with_state(state: SubscriptionState) -> Subscription {
+    Subscription { suspended: state.suspension, ..subscription_response(state.subscription) }
 }
 
-#[derive(Serialize, ToSchema)]
-pub(crate) struct Subscription {
-    /// The full topic filter, including any `$share/…` prefix.
-    filter: String,
-    qos: u8,
-    no_local: bool,
-    retain_as_published: bool,
-    subscription_id: Option<u32>,
-    /// The `$where` condition; omitted if there is none.
-    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
-    condition: Option<String>,
-    /// Why the subscription is suspended; omitted while it is active.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    suspended: Option<String>,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenSubscription {
-    #[serde(default)]
-    filter: Option<String>,
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    no_local: bool,
-    #[serde(default)]
-    retain_as_published: bool,
-    #[serde(default)]
-    subscription_id: Option<u32>,
-    /// A `$where` condition.
-    #[serde(default, rename = "where")]
-    condition: Option<String>,
-}
-
-impl Subscription {
-    pub(crate) fn with_state(state: SubscriptionState) -> Self {
-        Subscription { suspended: state.suspension, ..Subscription::new(state.subscription) }
-    }
-
-    fn new(held: rollcall_types::Subscription) -> Self {
-        Subscription {
-            filter: held.filter,
-            qos: qos_to_number(held.qos),
-            no_local: held.no_local,
-            retain_as_published: held.retain_as_published,
-            subscription_id: held.subscription_id.map(NonZeroU32::get),
-            condition: held.condition.as_deref().map(str::to_owned),
-            suspended: None,
-        }
+fn subscription_response(held: rollcall_types::Subscription) -> Subscription {
+    Subscription {
+        filter: held.filter,
+        qos: qos_to_number(held.qos),
+        no_local: held.no_local,
+        retain_as_published: held.retain_as_published,
+        subscription_id: held.subscription_id.map(NonZeroU32::get),
+        condition: held.condition.as_deref().map(str::to_owned),
+        suspended: None,
     }
 }
 
@@ -106,7 +64,7 @@ pub(crate) async fn list(call: &Call<'_>, client: &str) -> Result<Response<Bytes
     let client_id = path_client_id(call, client)?;
     let future = pin!(call.deps.clients.subscription_states(&client_id));
     let held = InRuntime { runtime: &call.deps.runtime, future }.await?;
-    Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(Subscription::with_state).collect() }))
+    Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(subscription_with_state).collect() }))
 }
 
 /// Adds a subscription to a client's session, with the topic filter in the body.
@@ -183,7 +141,7 @@ async fn subscribe(
         ControlError::NotConnected => Problem::NOT_CONNECTED.with_detail(OFFLINE_ERROR),
         other => other.into(),
     })?;
-    Ok(json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &Subscription::new(wanted)))
+    Ok(json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &subscription_response(wanted)))
 }
 
 /// Removes a subscription from a client's session.

@@ -1,29 +1,16 @@
 //! The endpoint that returns a client's will message.
 
-use crate::{call::Call, clients::path_client_id, messaging::message::MessageResponse};
+use crate::{call::Call, clients::path_client_id, messaging::message::message_response};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::Will;
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, response::json};
 use rollcall_presence::PendingWill;
-use serde::Serialize;
 use std::pin::pin;
-use utoipa::ToSchema;
 
-#[derive(Serialize, ToSchema)]
-pub(crate) struct Will {
-    #[serde(flatten)]
-    message: MessageResponse,
-    /// The will delay interval: seconds between the disconnect and the publication of the will.
-    delay_s: u32,
-    /// When the will is due to be published, as Unix time in milliseconds; null while the client is connected.
-    due_at: Option<u64>,
-}
-
-impl From<PendingWill> for Will {
-    fn from(pending: PendingWill) -> Self {
-        let (delay_s, due_at) = (pending.will.delay_s, pending.due.map(|due| due.0));
-        Will { message: MessageResponse::from_message(pending.will.message), delay_s, due_at }
-    }
+pub(crate) fn will_response(pending: PendingWill) -> Will {
+    let (delay_s, due_at) = (pending.will.delay_s, pending.due.map(|due| due.0));
+    Will { message: message_response(pending.will.message), delay_s, due_at }
 }
 
 /// Returns the will message of a connected client, or its pending delayed will after a disconnect.
@@ -37,5 +24,5 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
     let client_id = path_client_id(call, client)?;
     let future = pin!(call.deps.queries.will(client_id));
     let owed = InRuntime { runtime: &call.deps.runtime, future }.await?.ok_or(Problem::NO_WILL)?;
-    Ok(json(StatusCode::OK, &Will::from(owed)))
+    Ok(json(StatusCode::OK, &will_response(owed)))
 }

@@ -12,50 +12,18 @@ pub(super) mod warning;
 use crate::{call::Call, condition};
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
-use operations::{ResourceOperations, ResourceView};
+use operations::ResourceOperations;
 use problems::DetailedProblem;
+use rollcall_api_model::{ResourceKindInfo, ResourceKinds, Resources};
 use rollcall_contracts::Role;
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::body, response::json};
 use rollcall_resources::{DynResourceKind, RESOURCE_KINDS};
-use serde::Serialize;
 use serde_json::Value;
 use std::pin::pin;
 use unique_keys::UniqueKeys;
-use utoipa::ToSchema;
 
 /// A request may be this many times the size of a stored body, which leaves space for indentation and escapes.
 const REQUEST_SIZE_FACTOR: usize = 2;
-
-#[derive(Serialize)]
-struct Items {
-    items: Vec<ResourceView>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct ResourceKinds {
-    kinds: Vec<ResourceKindInfo>,
-}
-
-/// A kind of resource.
-#[derive(Serialize, ToSchema)]
-struct ResourceKindInfo {
-    /// The path segment after `/api/v1/`.
-    kind: &'static str,
-    singular: &'static str,
-    description: &'static str,
-    read_role: String,
-    write_role: String,
-    /// The number of stored resources of this kind.
-    count: usize,
-    count_max: u32,
-    /// The maximum size of a body as compact JSON.
-    body_bytes_max: usize,
-    /// The fields that responses omit.
-    secret_fields: Vec<&'static str>,
-    /// A valid body.
-    #[schema(value_type = Object)]
-    example: Value,
-}
 
 /// Lists the kinds of resources with their limits.
 #[utoipa::path(
@@ -66,15 +34,15 @@ struct ResourceKindInfo {
 pub(super) fn kinds(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let resources = call.read_state(|state| state.resources().clone())?;
     let info = |kind: &DynResourceKind| ResourceKindInfo {
-        kind: kind.path,
-        singular: kind.singular,
-        description: kind.description,
+        kind: kind.path.to_owned(),
+        singular: kind.singular.to_owned(),
+        description: kind.description.to_owned(),
         read_role: role_name(kind.read_role),
         write_role: role_name(kind.write_role),
         count: resources.count(kind.path),
         count_max: kind.count_max,
         body_bytes_max: kind.body_bytes_max,
-        secret_fields: kind.secret_fields.to_vec(),
+        secret_fields: kind.secret_fields.iter().map(|field| (*field).to_owned()).collect(),
         example: (kind.example)(),
     };
     Ok(json(StatusCode::OK, &ResourceKinds { kinds: RESOURCE_KINDS.iter().map(info).collect() }))
@@ -114,7 +82,8 @@ async fn handle(
     let operations = ResourceOperations { kind, access, caller: call.caller.account(), source: call.caller.source() };
     let failed = |error| DetailedProblem::of(error, kind, name.unwrap_or_default());
     let Some(name) = name else {
-        return Ok(json(StatusCode::OK, &Items { items: operations.list().map_err(failed)? }));
+        let items = operations.list().map_err(failed)?.into_iter().map(|view| view.body).collect();
+        return Ok(json(StatusCode::OK, &Resources { items }));
     };
     let (status, resource) = match *method {
         Method::PUT => {

@@ -1,7 +1,8 @@
 //! Lists, reads, writes and deletes resources of any kind, independently of HTTP. All checks are made here, so that
 //! every API on top of these operations enforces the same rules.
 
-use super::warning::WarningResponse;
+use super::warning::warning_response;
+use rollcall_api_model::Resource;
 use rollcall_cluster::{
     ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, ResourceContent, ResourceKey, ResourcePut,
     StoredResource,
@@ -16,13 +17,8 @@ use serde_json::{Map, Value};
 /// A resource without its secrets. [`ResourceOperations::put`] accepts its JSON unchanged.
 #[derive(Serialize, Debug)]
 pub(crate) struct ResourceView {
-    name: String,
-    /// Orders the resources of a kind by their last change.
-    revision: u64,
     #[serde(flatten)]
-    fields: Map<String, Value>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<WarningResponse>,
+    pub(crate) body: Resource,
     #[serde(skip)]
     pub(crate) tag: u64,
 }
@@ -82,7 +78,7 @@ impl ResourceOperations<'_> {
         let mut resource = self.current_view(name)?;
         // It comes first, because no later read repeats it.
         if let Some(warning) = warning {
-            resource.warnings.insert(0, warning.into());
+            resource.body.warnings.insert(0, warning_response(warning));
         }
         Ok(Written { is_new, resource })
     }
@@ -204,8 +200,9 @@ impl ResourceOperations<'_> {
     fn view(&self, name: &str, stored: &StoredResource, snapshot: &ResourceSnapshot) -> ResourceView {
         let fields = self.kind.public_fields(&stored.content.body, self.caller.role);
         let warnings = (self.kind.warnings)(name, &stored.content.body, snapshot);
-        let warnings = warnings.into_iter().map(WarningResponse::from).collect();
-        ResourceView { name: name.to_owned(), revision: stored.revision, fields, warnings, tag: stored.tag }
+        let warnings = warnings.into_iter().map(warning_response).collect();
+        let body = Resource { name: name.to_owned(), revision: stored.revision, fields, warnings };
+        ResourceView { body, tag: stored.tag }
     }
 }
 
