@@ -3,38 +3,17 @@
 use crate::call::Call;
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::AuditRecord;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
-use serde::Serialize;
-use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["before", "limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are before and limit";
 
-#[derive(Serialize, ToSchema)]
-struct AuditPage {
-    audit: Vec<AuditRecordResponse>,
-    /// The value of `before` for the next page; null if no older records are retained.
-    next: Option<u64>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = AuditRecord)]
-struct AuditRecordResponse {
-    number: u64,
-    at: u64,
-    by: String,
-    source: String,
-    node: String,
-    action: String,
-    object: String,
-    detail: String,
-}
-
-fn view(record: &AuditRecord) -> AuditRecordResponse {
-    AuditRecordResponse {
+fn view(record: &AuditRecord) -> api::AuditRecord {
+    api::AuditRecord {
         number: record.number,
         at: record.at.0,
         by: record.by.name.clone(),
@@ -51,7 +30,7 @@ fn view(record: &AuditRecord) -> AuditRecordResponse {
     get,
     path = "/api/v1/audit",
     params(("before" = Option<u64>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = AuditPage)),
+    responses((status = 200, description = "success", body = api::AuditPage)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
@@ -63,9 +42,9 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         parameters.number("before", 1..=u64::MAX, "before must be the number of an audit record")?.unwrap_or(u64::MAX);
     let page = call.read_state(|state| {
         let mut older = state.access().audit().iter().rev().filter(|record| record.number < before);
-        let audit: Vec<AuditRecordResponse> = older.by_ref().take(limit).map(view).collect();
+        let audit: Vec<api::AuditRecord> = older.by_ref().take(limit).map(view).collect();
         let next = older.next().and_then(|_| audit.last()).map(|last| last.number);
-        AuditPage { audit, next }
+        api::AuditPage { audit, next }
     })?;
     Ok(json(StatusCode::OK, &page))
 }

@@ -5,59 +5,22 @@ use crate::{
     call::Call,
     condition,
     json_body::body,
-    schemas::BlockKindName,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{BlockKind, BlockRule, CompiledBlockRules, ManagedChange};
+use rollcall_api_model as api;
+use rollcall_cluster::{BlockRule, CompiledBlockRules, ManagedChange};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_types::ClusterTime;
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"kind\":\"client_id|username|address\",\"include\":\"…\",\"excludes\":[…],\"expires_in_s\":60,\"remark\":\"…\"}; kind and include are required; expires_at (Unix time in milliseconds) may replace expires_in_s";
 /// Maximum lifetime of a block rule or token that is set with `expires_in_s`.
 const EXPIRES_IN_S_MAX: u64 = 10 * 366 * 24 * 3_600;
 
-#[derive(Serialize, ToSchema)]
-struct BlockRules {
-    block_rules: Vec<BlockRuleResponse>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = BlockRule)]
-struct BlockRuleResponse {
-    name: String,
-    #[schema(value_type = BlockKindName)]
-    kind: BlockKind,
-    include: String,
-    excludes: Vec<String>,
-    expires_at: Option<u64>,
-    remark: String,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenBlockRule {
-    #[serde(default)]
-    name: Option<String>,
-    #[schema(value_type = BlockKindName)]
-    kind: BlockKind,
-    include: String,
-    #[serde(default)]
-    excludes: Vec<String>,
-    #[serde(default)]
-    expires_at: Option<u64>,
-    #[serde(default)]
-    expires_in_s: Option<u64>,
-    #[serde(default)]
-    remark: String,
-}
-
-fn view(rule: &BlockRule) -> BlockRuleResponse {
-    BlockRuleResponse {
+fn view(rule: &BlockRule) -> api::BlockRule {
+    api::BlockRule {
         name: rule.name.clone(),
-        kind: rule.kind,
+        kind: rule.kind.into(),
         include: rule.include.clone(),
         excludes: rule.excludes.clone(),
         expires_at: rule.expires_at.map(|at| at.0),
@@ -88,7 +51,7 @@ pub(crate) fn resolve_expiry(
 #[utoipa::path(
     get,
     path = "/api/v1/block-rules",
-    responses((status = 200, description = "success", body = BlockRules)),
+    responses((status = 200, description = "success", body = api::BlockRules)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
@@ -96,7 +59,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         let rules = state.access().block_rules().values();
         rules.filter(|rule| !rule.is_expired(now)).map(view).collect()
     })?;
-    Ok(json(StatusCode::OK, &BlockRules { block_rules }))
+    Ok(json(StatusCode::OK, &api::BlockRules { block_rules }))
 }
 
 /// Returns one block rule.
@@ -104,7 +67,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     get,
     path = "/api/v1/block-rules/{name}",
     params(("name" = String, Path, description = "the name of the block rule", min_length = 1)),
-    responses((status = 200, description = "success", body = BlockRuleResponse)),
+    responses((status = 200, description = "success", body = api::BlockRule)),
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, name)
@@ -127,18 +90,18 @@ fn object_response(
     put,
     path = "/api/v1/block-rules/{name}",
     params(("name" = String, Path, description = "the name of the block rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = GivenBlockRule,
-    responses((status = 200, description = "replaced", body = BlockRuleResponse), (status = 201, description = "created", body = BlockRuleResponse)),
+    request_body = api::GivenBlockRule,
+    responses((status = 200, description = "replaced", body = api::BlockRule), (status = 201, description = "created", body = api::BlockRule)),
 )]
 pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: GivenBlockRule = body(request, BODY_ERROR).await?;
+    let given: api::GivenBlockRule = body(request, BODY_ERROR).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::invalid("invalid_block_rule", "the name in the body does not match the name in the path"));
     }
     let rule = BlockRule {
         name: name.clone(),
-        kind: given.kind,
+        kind: given.kind.into(),
         include: given.include,
         excludes: given.excludes,
         expires_at: resolve_expiry(call, given.expires_at, given.expires_in_s)?,

@@ -4,73 +4,22 @@ use crate::{call::Call, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{Authority, ManagedChange};
 use rollcall_contracts::certificate_id;
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_tls::{is_signed_by, parse_uploaded_certificate};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; only certificate is required; state defaults to ACTIVE";
 const VERIFICATION_ERROR: &str = "the verification certificate must be signed by this authority, and its common name must be the cluster id \
  from GET /api/v1/cluster";
 const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE\"}";
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-#[schema(as = AuthorityState)]
-enum State {
-    #[default]
-    Active,
-    Inactive,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Authorities {
-    certificate_authorities: Vec<AuthorityResponse>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = CertificateAuthority)]
-struct AuthorityResponse {
-    id: String,
-    common_name: String,
-    state: State,
-    /// The start of the certificate's validity. This and `not_after` are Unix times in seconds.
-    not_before: u64,
-    not_after: u64,
-    /// When the authority was registered. This and `changed_at` are Unix times in milliseconds.
-    registered_at: u64,
-    changed_at: u64,
-    /// The certificate in PEM format.
-    certificate: String,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = GivenAuthority)]
-struct AuthorityRequest {
-    certificate: String,
-    /// Proves possession of the private key: a certificate signed by this authority, with the cluster id as its common
-    /// name.
-    #[serde(default)]
-    verification_certificate: Option<String>,
-    #[serde(default)]
-    state: State,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = GivenAuthorityState)]
-struct AuthorityStateRequest {
-    state: State,
-}
-
-fn view(id: &str, authority: &Authority) -> AuthorityResponse {
-    AuthorityResponse {
+fn view(id: &str, authority: &Authority) -> api::CertificateAuthority {
+    api::CertificateAuthority {
         id: id.to_owned(),
         common_name: authority.common_name.clone(),
-        state: if authority.active { State::Active } else { State::Inactive },
+        state: if authority.active { api::AuthorityState::Active } else { api::AuthorityState::Inactive },
         not_before: authority.not_before_s,
         not_after: authority.not_after_s,
         registered_at: authority.registered_at.0,
@@ -90,12 +39,12 @@ fn pem(der: &[u8]) -> String {
 #[utoipa::path(
     get,
     path = "/api/v1/certificate-authorities",
-    responses((status = 200, description = "success", body = Authorities)),
+    responses((status = 200, description = "success", body = api::Authorities)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let certificate_authorities = call
         .read_state(|state| state.access().authorities().iter().map(|(id, authority)| view(id, authority)).collect())?;
-    Ok(json(StatusCode::OK, &Authorities { certificate_authorities }))
+    Ok(json(StatusCode::OK, &api::Authorities { certificate_authorities }))
 }
 
 /// Returns one certificate authority.
@@ -103,7 +52,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     get,
     path = "/api/v1/certificate-authorities/{id}",
     params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1)),
-    responses((status = 200, description = "success", body = AuthorityResponse)),
+    responses((status = 200, description = "success", body = api::CertificateAuthority)),
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, id)
@@ -125,12 +74,12 @@ fn object_response(
     post,
     path = "/api/v1/certificate-authorities",
     params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = AuthorityRequest,
-    responses((status = 200, description = "already registered", body = AuthorityResponse), (status = 201, description = "created", body = AuthorityResponse)),
+    request_body = api::GivenAuthority,
+    responses((status = 200, description = "already registered", body = api::CertificateAuthority), (status = 201, description = "created", body = api::CertificateAuthority)),
 )]
 pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: AuthorityRequest = body(request, BODY_ERROR).await?;
+    let given: api::GivenAuthority = body(request, BODY_ERROR).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
     let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
@@ -151,7 +100,7 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
     let authority = Authority {
         der: read.der,
         common_name: read.certificate.fields.common_name.as_deref().unwrap_or_default().to_owned(),
-        active: matches!(given.state, State::Active),
+        active: matches!(given.state, api::AuthorityState::Active),
         not_before_s: read.certificate.not_before_s,
         not_after_s: read.certificate.not_after_s,
         registered_at: Default::default(),
@@ -168,13 +117,13 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
     put,
     path = "/api/v1/certificate-authorities/{id}",
     params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = AuthorityStateRequest,
-    responses((status = 200, description = "success", body = AuthorityResponse)),
+    request_body = api::GivenAuthorityState,
+    responses((status = 200, description = "success", body = api::CertificateAuthority)),
 )]
 pub(crate) async fn set_state(call: &Call<'_>, request: &mut Request, id: String) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: AuthorityStateRequest = body(request, STATE_BODY_ERROR).await?;
-    let active = matches!(given.state, State::Active);
+    let given: api::GivenAuthorityState = body(request, STATE_BODY_ERROR).await?;
+    let active = matches!(given.state, api::AuthorityState::Active);
     call.submit_change(only_if, ManagedChange::SetAuthorityActive { id: id.clone(), active }).await?;
     object_response(call, request, StatusCode::OK, &id)
 }

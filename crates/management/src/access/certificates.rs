@@ -1,15 +1,14 @@
 //! Endpoints for device certificates, each of which identifies one device.
 
-use crate::{call::Call, condition, json_body::body, schemas::CertificateStateName};
+use crate::{call::Call, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{CertificateState, DeviceCertificate, ManagedChange};
 use rollcall_contracts::certificate_id;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_tls::{is_signed_by, parse_uploaded_certificate};
-use serde::{Deserialize, Serialize};
 use std::ops::Bound::{Excluded, Unbounded};
-use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -19,66 +18,15 @@ const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"client_id\":\"…\",\"state\":\"ACTIVE|INACTIVE|PENDING_ACTIVATION\"}; only certificate is required; state defaults to ACTIVE";
 const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE|REVOKED\"}";
 
-#[derive(Serialize, ToSchema)]
-#[schema(as = Certificates)]
-struct Page {
-    certificates: Vec<CertificateResponse>,
-    /// The value of `after` for the next page; null on the last page.
-    next: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = Certificate)]
-struct CertificateResponse {
-    id: String,
-    serial: String,
-    common_name: String,
-    authority: String,
-    client_id: Option<String>,
-    #[schema(value_type = CertificateStateName)]
-    state: CertificateState,
-    /// How the certificate was registered: `API`, or `JITP` (just-in-time provisioning).
-    source: &'static str,
-    /// The start of the certificate's validity. This and `not_after` are Unix times in seconds.
-    not_before: u64,
-    not_after: u64,
-    /// When the certificate was registered. This and `changed_at` are Unix times in milliseconds.
-    registered_at: u64,
-    changed_at: u64,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = GivenCertificate)]
-struct CertificateRequest {
-    certificate: String,
-    #[serde(default)]
-    client_id: Option<String>,
-    #[serde(default)]
-    #[schema(value_type = Option<CertificateStateName>)]
-    state: Option<CertificateState>,
-    /// Only validate the certificate.
-    #[serde(default)]
-    dry_run: bool,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = GivenCertificateState)]
-struct CertificateStateRequest {
-    #[schema(value_type = CertificateStateName)]
-    state: CertificateState,
-}
-
-fn view(id: &str, certificate: &DeviceCertificate) -> CertificateResponse {
-    CertificateResponse {
+fn view(id: &str, certificate: &DeviceCertificate) -> api::Certificate {
+    api::Certificate {
         id: id.to_owned(),
         serial: certificate.serial.clone(),
         common_name: certificate.common_name.clone(),
         authority: certificate.authority.clone(),
         client_id: certificate.client_id.clone(),
-        state: certificate.state,
-        source: if certificate.just_in_time { "JITP" } else { "API" },
+        state: certificate.state.into(),
+        source: if certificate.just_in_time { "JITP" } else { "API" }.to_owned(),
         not_before: certificate.not_before_s,
         not_after: certificate.not_after_s,
         registered_at: certificate.registered_at.0,
@@ -90,8 +38,8 @@ fn view(id: &str, certificate: &DeviceCertificate) -> CertificateResponse {
 #[utoipa::path(
     get,
     path = "/api/v1/certificates",
-    params(("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("authority" = Option<String>, Query), ("state" = Option<CertificateStateName>, Query)),
-    responses((status = 200, description = "success", body = Page)),
+    params(("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000), ("authority" = Option<String>, Query), ("state" = Option<api::CertificateState>, Query)),
+    responses((status = 200, description = "success", body = api::Certificates)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
@@ -105,10 +53,10 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
             authority.is_none_or(|id| certificate.authority == id)
                 && wanted.is_none_or(|state| certificate.state.name() == state)
         });
-        let certificates: Vec<CertificateResponse> =
+        let certificates: Vec<api::Certificate> =
             following.by_ref().take(limit).map(|(id, one)| view(id, one)).collect();
         let next = following.next().and_then(|_| certificates.last()).map(|last| last.id.clone());
-        Page { certificates, next }
+        api::Certificates { certificates, next }
     })?;
     Ok(json(StatusCode::OK, &page))
 }
@@ -118,7 +66,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     get,
     path = "/api/v1/certificates/{id}",
     params(("id" = String, Path, description = "the id of the device certificate", min_length = 1)),
-    responses((status = 200, description = "success", body = CertificateResponse)),
+    responses((status = 200, description = "success", body = api::Certificate)),
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, id)
@@ -140,16 +88,16 @@ fn object_response(
     post,
     path = "/api/v1/certificates",
     params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = CertificateRequest,
-    responses((status = 200, description = "already registered", body = CertificateResponse), (status = 201, description = "created", body = CertificateResponse), (status = 204, description = "valid, in a dry run")),
+    request_body = api::GivenCertificate,
+    responses((status = 200, description = "already registered", body = api::Certificate), (status = 201, description = "created", body = api::Certificate), (status = 204, description = "valid, in a dry run")),
 )]
 pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: CertificateRequest = body(request, BODY_ERROR).await?;
+    let given: api::GivenCertificate = body(request, BODY_ERROR).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
     let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
-    let state = given.state.unwrap_or(CertificateState::Active);
+    let state = given.state.map_or(CertificateState::Active, CertificateState::from);
     if state == CertificateState::Revoked {
         return Err(wrong("cannot register a certificate as REVOKED; register it first, then revoke it"));
     }
@@ -191,12 +139,13 @@ pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<R
     put,
     path = "/api/v1/certificates/{id}",
     params(("id" = String, Path, description = "the id of the device certificate", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = CertificateStateRequest,
-    responses((status = 200, description = "success", body = CertificateResponse)),
+    request_body = api::GivenCertificateState,
+    responses((status = 200, description = "success", body = api::Certificate)),
 )]
 pub(crate) async fn set_state(call: &Call<'_>, request: &mut Request, id: String) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let CertificateStateRequest { state } = body(request, STATE_BODY_ERROR).await?;
+    let api::GivenCertificateState { state } = body(request, STATE_BODY_ERROR).await?;
+    let state = CertificateState::from(state);
     if state == CertificateState::PendingActivation {
         return Err(Problem::bad_json(STATE_BODY_ERROR));
     }

@@ -4,87 +4,36 @@ use crate::{
     access::policies::{policy_error_detail, with_invalid_value},
     call::Call,
     json_body::body,
-    schemas::{AclEntry, ActionName, RoleName},
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{AclClaim, Action, CertificateFields, CredentialRules, Role};
+use rollcall_api_model as api;
+use rollcall_cluster::{AclClaim, Action, CredentialRules, Role};
 use rollcall_contracts::{Account, AccountOrigin, PermissionRequest, Role as AccountRole};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_types::{QoS, check_topic_filter, check_topic_name};
-use serde::{Deserialize, Serialize};
 use std::{
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"action\":\"connect|pub|sub\",\"topic\":…,\"client_id\":…,\"username\":…,\"role\":…,\"ip\":…,\"qos\":0,\"retain\":false,\"superuser\":false,\"certificate\":{\"common_name\":…},\"acl\":[…]}; pub and sub require topic and client_id";
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenQuestion {
-    #[schema(value_type = ActionName)]
-    action: Action,
-    #[serde(default)]
-    topic: Option<String>,
-    #[serde(default)]
-    client_id: Option<String>,
-    #[serde(default)]
-    username: String,
-    #[serde(default)]
-    #[schema(value_type = Option<RoleName>)]
-    role: Option<Role>,
-    #[serde(default)]
-    #[schema(value_type = Option<String>)]
-    ip: Option<IpAddr>,
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    retain: bool,
-    #[serde(default)]
-    superuser: bool,
-    #[serde(default)]
-    certificate: Option<GivenCertificate>,
-    #[serde(default)]
-    #[schema(value_type = Option<Vec<AclEntry>>)]
-    acl: Option<Vec<AclClaim>>,
-}
-
-#[derive(Deserialize, Default, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-struct GivenCertificate {
-    common_name: Option<Box<str>>,
-    country: Option<Box<str>>,
-    organization: Option<Box<str>>,
-    organizational_unit: Option<Box<str>>,
-    state: Option<Box<str>>,
-    serial_number: Option<Box<str>>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Explained {
-    allowed: bool,
-    decided_by: &'static str,
-    rule: Option<String>,
-    /// Whether a stored user has this name. If not, the user can connect only through another authenticator.
-    stored_user: bool,
-}
 
 /// Evaluates a hypothetical request and returns the authorization decision and the rule that made it.
 #[utoipa::path(
     post,
     path = "/api/v1/policies/explain",
-    request_body = GivenQuestion,
-    responses((status = 200, description = "success", body = Explained)),
+    request_body = api::GivenQuestion,
+    responses((status = 200, description = "success", body = api::Explained)),
 )]
 pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let given: GivenQuestion = body(request, BODY_ERROR).await?;
+    let given: api::GivenQuestion = body(request, BODY_ERROR).await?;
+    let action = Action::from(given.action);
     let topic = given.topic.as_deref().unwrap_or_default();
-    if given.action != Action::Connect && (topic.is_empty() || given.client_id.is_none()) {
+    if action != Action::Connect && (topic.is_empty() || given.client_id.is_none()) {
         return Err(Problem::bad_json(BODY_ERROR));
     }
-    let topic_is_right = match given.action {
+    let topic_is_right = match action {
         Action::Connect => true,
         Action::Pub => check_topic_name(topic).is_ok(),
         Action::Sub => check_topic_filter(topic).is_ok(),
@@ -100,7 +49,8 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         2 => QoS::ExactlyOnce,
         _ => return Err(Problem::bad_json(BODY_ERROR)),
     };
-    let own_rules = given.acl.as_deref().map(CredentialRules::from_claims).transpose();
+    let claims = given.acl.as_deref().map(token_claims).transpose()?;
+    let own_rules = claims.as_deref().map(CredentialRules::from_claims).transpose();
     let own_rules = own_rules.map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_acl", policy_error_detail(&error)))
     })?;
@@ -113,10 +63,10 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         superuser: given.superuser,
         own_rules: own_rules.map(Arc::new),
         certificate: given.certificate.map(|fields| Arc::new(fields.into())),
-        ..Account::new(given.username, account_role(given.role.or(stored).unwrap_or_default()))
+        ..Account::new(given.username, account_role(given.role.map(Role::from).or(stored).unwrap_or_default()))
     };
     let asked = PermissionRequest {
-        action: given.action,
+        action,
         client_id: given.client_id.as_deref(),
         resource: topic,
         qos,
@@ -124,9 +74,9 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         source: given.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
     let explanation = call.deps.admission.explain(&account, &asked);
-    let explained = Explained {
+    let explained = api::Explained {
         allowed: explanation.allowed,
-        decided_by: explanation.decided_by,
+        decided_by: explanation.decided_by.to_owned(),
         rule: explanation.rule,
         stored_user: stored.is_some(),
     };
@@ -142,15 +92,7 @@ fn account_role(role: Role) -> AccountRole {
     }
 }
 
-impl From<GivenCertificate> for CertificateFields {
-    fn from(given: GivenCertificate) -> Self {
-        CertificateFields {
-            common_name: given.common_name,
-            country: given.country,
-            organization: given.organization,
-            organizational_unit: given.organizational_unit,
-            state: given.state,
-            serial_number: given.serial_number,
-        }
-    }
+/// Reads the entries with the parser for tokens, so that they mean what they would mean in a token.
+fn token_claims(entries: &[api::AclEntry]) -> Result<Vec<AclClaim>, Problem> {
+    serde_json::to_value(entries).and_then(serde_json::from_value).map_err(|_| Problem::bad_json(BODY_ERROR))
 }

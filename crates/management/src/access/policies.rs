@@ -4,14 +4,12 @@ use crate::{
     call::Call,
     condition,
     json_body::{body, with_cause},
-    schemas::{ActionName, EffectName, PolicyShape},
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{Action, Effect, MOSQUITTO_VARIABLE_HINT, ManagedChange, Policy, PolicyError, RetainCondition};
+use rollcall_api_model as api;
+use rollcall_cluster::{MOSQUITTO_VARIABLE_HINT, ManagedChange, Policy, PolicyError};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}, of which only effect and actions are required";
 const DRY_RUN_ERROR: &str =
@@ -19,83 +17,22 @@ const DRY_RUN_ERROR: &str =
 const POSITION_BODY_ERROR: &str =
     "the body must be {\"place\":0} with a zero-based position; a position beyond the end moves the policy to the end";
 
-#[derive(Serialize, ToSchema)]
-struct Policies {
-    #[schema(value_type = Vec<PolicyShape>)]
-    policies: Vec<Policy>,
-    /// Omitted if every policy is reachable.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    unreachable: Vec<UnreachablePolicy>,
-}
-
-/// A policy for which earlier policies already decide every client, action and topic.
-#[derive(Serialize, ToSchema)]
-pub(super) struct UnreachablePolicy {
-    name: String,
-    shadowed_by: Vec<String>,
-}
-
-pub(super) fn find_unreachable(policies: &[Policy]) -> Vec<UnreachablePolicy> {
+pub(super) fn find_unreachable(policies: &[Policy]) -> Vec<api::UnreachablePolicy> {
     let found = rollcall_cluster::unreachable_policies(policies);
-    found.into_iter().map(|one| UnreachablePolicy { name: one.name, shadowed_by: one.shadowed_by }).collect()
-}
-
-/// A policy to create or replace. `name` is required only in an import; otherwise it comes from the path.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct GivenPolicy {
-    #[serde(default)]
-    name: Option<String>,
-    #[schema(value_type = EffectName)]
-    effect: Effect,
-    #[schema(value_type = Vec<ActionName>)]
-    actions: Vec<Action>,
-    #[serde(default)]
-    resources: Vec<String>,
-    #[serde(default)]
-    client_id: Option<String>,
-    #[serde(default)]
-    username: Option<String>,
-    #[serde(default)]
-    ip: Option<String>,
-    #[serde(default)]
-    qos: Option<Vec<u8>>,
-    #[serde(default)]
-    #[schema(value_type = u8, minimum = 1, maximum = 3)]
-    retain: RetainCondition,
-}
-
-impl GivenPolicy {
-    pub(super) fn into_policy(self) -> Policy {
-        Policy {
-            name: self.name.unwrap_or_default(),
-            effect: self.effect,
-            actions: self.actions,
-            resources: self.resources,
-            client_id: self.client_id,
-            username: self.username,
-            ip: self.ip,
-            qos: self.qos.unwrap_or_else(|| vec![0, 1, 2]),
-            retain: self.retain,
-        }
-    }
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenPlace {
-    place: u32,
+    found.into_iter().map(|one| api::UnreachablePolicy { name: one.name, shadowed_by: one.shadowed_by }).collect()
 }
 
 /// Lists the policies in evaluation order.
 #[utoipa::path(
     get,
     path = "/api/v1/policies",
-    responses((status = 200, description = "success", body = Policies)),
+    responses((status = 200, description = "success", body = api::Policies)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let policies = call.read_state(|state| state.policies().to_vec())?;
-    Ok(json(StatusCode::OK, &Policies { unreachable: find_unreachable(&policies), policies }))
+    let unreachable = find_unreachable(&policies);
+    let policies = policies.into_iter().map(api::Policy::from).collect();
+    Ok(json(StatusCode::OK, &api::Policies { policies, unreachable }))
 }
 
 /// Returns one policy.
@@ -103,7 +40,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     get,
     path = "/api/v1/policies/{name}",
     params(("name" = String, Path, description = "the name of the policy", min_length = 1)),
-    responses((status = 200, description = "success", body = PolicyShape)),
+    responses((status = 200, description = "success", body = api::Policy)),
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, name)
@@ -117,7 +54,7 @@ fn object_response(
 ) -> Result<Response<Bytes>, Problem> {
     let found = call.read_state(|state| state.policies().iter().find(|policy| policy.name == name).cloned())?;
     let policy = found.ok_or(Problem::NO_SUCH_POLICY)?;
-    Ok(condition::json_with_etag(request, status, policy.tag(), &policy))
+    Ok(condition::json_with_etag(request, status, policy.tag(), &api::Policy::from(policy)))
 }
 
 /// Replaces a policy in its current position, or adds a new one at the end, before `default_policy`.
@@ -125,17 +62,17 @@ fn object_response(
     put,
     path = "/api/v1/policies/{name}",
     params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = GivenPolicy,
-    responses((status = 200, description = "replaced", body = PolicyShape), (status = 201, description = "created", body = PolicyShape)),
+    request_body = api::GivenPolicy,
+    responses((status = 200, description = "replaced", body = api::Policy), (status = 201, description = "created", body = api::Policy)),
 )]
 pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) -> Result<Response<Bytes>, Problem> {
     reject_dry_run_parameter(request)?;
     let only_if = condition::from_request(request)?;
-    let given: GivenPolicy = body(request, BODY_ERROR).await?;
+    let given: api::GivenPolicy = body(request, BODY_ERROR).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::invalid("invalid_policy", "the name in the body does not match the name in the path"));
     }
-    let policy = Policy { name: name.clone(), ..given.into_policy() };
+    let policy = Policy { name: name.clone(), ..Policy::from(given) };
     policy.validate().map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_policy", policy_error_detail(&error)))
     })?;
@@ -191,13 +128,13 @@ pub(crate) async fn delete(call: &Call<'_>, request: &mut Request, name: String)
     put,
     path = "/api/v1/policies/{name}/place",
     params(("name" = String, Path, description = "the name of the policy", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
-    request_body = GivenPlace,
+    request_body = api::GivenPlace,
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn move_to(call: &Call<'_>, request: &mut Request, name: String) -> Result<Response<Bytes>, Problem> {
     reject_dry_run_parameter(request)?;
     let only_if = condition::from_request(request)?;
-    let GivenPlace { place } = body(request, POSITION_BODY_ERROR).await?;
+    let api::GivenPlace { place } = body(request, POSITION_BODY_ERROR).await?;
     call.submit_change(only_if, ManagedChange::MovePolicy { name, to: place }).await?;
     Ok(condition::no_content())
 }

@@ -3,10 +3,7 @@
 //! A dry run is not a parameter of the other policy endpoints, because a node of an older release would ignore the
 //! parameter and apply the change.
 
-use super::policies::{
-    GivenPolicy, UnreachablePolicy, check_storable, find_unreachable, invalid_value, policy_error_detail,
-    reject_dry_run_parameter,
-};
+use super::policies::{check_storable, find_unreachable, invalid_value, policy_error_detail, reject_dry_run_parameter};
 use crate::{
     call::Call,
     caller::refusal_problem,
@@ -15,79 +12,29 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{Condition, ManagedChange, Policy, PolicyChange, PolicyError, PolicySet, ProposedPolicies};
 use rollcall_contracts::ClusterPolicyImpact;
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"set\":[{\"name\":\"…\",\"effect\":\"allow|deny\",\"actions\":[…],…}]} with an optional place, {\"move\":\"NAME\",\"place\":0} or {\"delete\":\"NAME\"}, each with an optional \"dry_run\":true";
-
-/// Exactly one of `set`, `move` and `delete` is required.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenPolicyChange {
-    /// Named policies to add or replace atomically, in evaluation order. Other policies stay.
-    set: Option<Vec<GivenPolicy>>,
-    /// The name of the policy to move to `place`.
-    #[serde(rename = "move")]
-    moved: Option<String>,
-    /// The name of the policy to delete.
-    delete: Option<String>,
-    /// The number of other policies that precede the set or the moved policy.
-    place: Option<u32>,
-    /// Changes nothing, and counts the affected clients.
-    #[serde(default)]
-    dry_run: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct PolicyChangeResult {
-    /// The names of all policies after the change, in evaluation order.
-    order: Vec<String>,
-    unreachable: Vec<UnreachablePolicy>,
-    /// The policies with a resource that starts with `$share/`. Subscriptions are checked without that prefix.
-    with_share_prefix: Vec<String>,
-    /// Null except in a dry run.
-    impact: Option<PolicyImpact>,
-}
-
-/// Counts over the connected clients and offline sessions of the whole cluster.
-#[derive(Serialize, ToSchema)]
-struct PolicyImpact {
-    clients_checked: u64,
-    clients_affected: u64,
-    clients_losing_connect: u64,
-    /// A lower bound, from sample topics of the policies.
-    clients_losing_publish: u64,
-    subscriptions_suspended: u64,
-    /// Persistent sessions lose a denied subscription until the cluster adopts stored format 8.
-    subscriptions_removed: u64,
-    subscriptions_resumed: u64,
-    /// The ids of a few affected clients.
-    examples: Vec<String>,
-    /// False if some clients could not be checked.
-    complete: bool,
-    /// The nodes that did not respond.
-    unanswered: Vec<String>,
-}
 
 /// Sets, moves or deletes policies. A dry run counts the affected clients instead.
 #[utoipa::path(
     post,
     path = "/api/v1/policy-changes",
-    request_body = GivenPolicyChange,
+    request_body = api::GivenPolicyChange,
     responses(
-        (status = 200, description = "success", body = PolicyChangeResult),
+        (status = 200, description = "success", body = api::PolicyChangeResult),
         (status = 404, description = "no such policy"),
     ),
 )]
 pub(crate) async fn change(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     reject_dry_run_parameter(request)?;
-    let GivenPolicyChange { set, moved, delete, place, dry_run } = import_body(request, BODY_ERROR).await?;
+    let api::GivenPolicyChange { set, moved, delete, place, dry_run } = import_body(request, BODY_ERROR).await?;
     let change = match (set, moved, delete, place) {
         (Some(policies), None, None, position) => {
-            let set = PolicySet { policies: policies.into_iter().map(GivenPolicy::into_policy).collect(), position };
+            let set = PolicySet { policies: policies.into_iter().map(Into::into).collect(), position };
             validate(call, request, &set)?;
             PolicyChange::Set(set)
         }
@@ -120,7 +67,7 @@ fn describe_value(error: &PolicyError) -> String {
     invalid_value(error).map(|value| format!(": {value:?} is invalid")).unwrap_or_default()
 }
 
-async fn apply(call: &Call<'_>, change: ManagedChange) -> Result<PolicyChangeResult, Problem> {
+async fn apply(call: &Call<'_>, change: ManagedChange) -> Result<api::PolicyChangeResult, Problem> {
     let is_new_command = matches!(change, ManagedChange::SetPolicies(_));
     if is_new_command && call.read_state(|state| state.format_version_in_use() < change.format_version())? {
         return Err(Problem::OLDER_MEMBERS);
@@ -128,7 +75,7 @@ async fn apply(call: &Call<'_>, change: ManagedChange) -> Result<PolicyChangeRes
     call.submit_change(Condition::Always, change).await?;
     let policies = call.read_state(|state| state.policies().to_vec())?;
     let unreachable = find_unreachable(&policies);
-    Ok(PolicyChangeResult {
+    Ok(api::PolicyChangeResult {
         with_share_prefix: find_share_prefixes(&policies),
         order: policies.into_iter().map(|policy| policy.name).collect(),
         unreachable,
@@ -141,7 +88,7 @@ fn find_share_prefixes(policies: &[Policy]) -> Vec<String> {
     found.map(|policy| policy.name.clone()).collect()
 }
 
-async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<PolicyChangeResult, Problem> {
+async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<api::PolicyChangeResult, Problem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let (current, changed) =
         call.read_state(|state| (state.stored_policies().to_vec(), state.policies_after(change)))?;
@@ -150,7 +97,7 @@ async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<PolicyChangeR
     let with_share_prefix = find_share_prefixes(&proposed.stored);
     let ClusterPolicyImpact { total, unresponsive_nodes, is_complete } =
         call.in_runtime(call.deps.diagnostics.policy_impact(proposed)).await;
-    let impact = PolicyImpact {
+    let impact = api::PolicyImpact {
         clients_checked: total.clients_checked,
         clients_affected: total.clients_affected,
         clients_losing_connect: total.clients_losing_connect,
@@ -162,5 +109,5 @@ async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<PolicyChangeR
         complete: is_complete,
         unanswered: NodeNames::new(call).missing(&unresponsive_nodes),
     };
-    Ok(PolicyChangeResult { order, unreachable, with_share_prefix, impact: Some(impact) })
+    Ok(api::PolicyChangeResult { order, unreachable, with_share_prefix, impact: Some(impact) })
 }

@@ -1,6 +1,6 @@
 //! The endpoint that stores a set of policies atomically.
 
-use super::policies::{GivenPolicy, policy_error_detail};
+use super::policies::policy_error_detail;
 use crate::{
     call::Call,
     caller::refusal_problem,
@@ -8,55 +8,26 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{
     ClusterOutcome, Condition, DEFAULT_POLICY, MOSQUITTO_VARIABLE_HINT, ManagedChange, PolicyImport, PolicyImportResult,
 };
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"prefix\":\"…\",\"policies\":[{\"name\":\"…\",\"effect\":\"allow|deny\",\"actions\":[…],…}],\"place\":0,\"replace\":false,\"dry_run\":false}, of which only prefix and policies are required";
 const PREFIX_ERROR: &str = "the prefix must not be empty, and default_policy must not start with it";
 const NAME_ERROR: &str = "each policy needs a unique name that starts with the prefix";
 
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenPolicyImport {
-    /// The stored policies whose names start with this text form the set.
-    #[schema(min_length = 1)]
-    prefix: String,
-    /// The complete set, in evaluation order.
-    policies: Vec<GivenPolicy>,
-    /// The number of other policies that precede the set. By default, a stored set keeps its position, and a new one
-    /// goes before `default_policy` or at the end.
-    #[serde(default)]
-    place: Option<u32>,
-    /// Replaces a stored set that differs.
-    #[serde(default)]
-    replace: bool,
-    /// Returns the result without changing anything.
-    #[serde(default)]
-    dry_run: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct ImportedPolicies {
-    /// `created`, `replaced`, `unchanged` or `exists`.
-    result: &'static str,
-    /// The number of policies that are evaluated before the set.
-    place: usize,
-}
-
 /// Stores a set of policies in one atomic change. A stored set that differs is kept by default.
 #[utoipa::path(
     post,
     path = "/api/v1/policies",
-    request_body = GivenPolicyImport,
-    responses((status = 200, description = "success", body = ImportedPolicies)),
+    request_body = api::GivenPolicyImport,
+    responses((status = 200, description = "success", body = api::ImportedPolicies)),
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let GivenPolicyImport { prefix, policies, place, replace, dry_run } = import_body(request, BODY_ERROR).await?;
-    let policies = policies.into_iter().map(GivenPolicy::into_policy).collect();
+    let api::GivenPolicyImport { prefix, policies, place, replace, dry_run } = import_body(request, BODY_ERROR).await?;
+    let policies = policies.into_iter().map(Into::into).collect();
     let import = PolicyImport { prefix, policies, position: place, replace };
     validate(request, &import)?;
     let plan = call.read_state(|state| state.plan_policy_import(&import))?;
@@ -68,7 +39,7 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
         PolicyImportResult::Unchanged => "unchanged",
         PolicyImportResult::Exists => "exists",
     };
-    Ok(json(StatusCode::OK, &ImportedPolicies { result, place: plan.position }))
+    Ok(json(StatusCode::OK, &api::ImportedPolicies { result: result.to_owned(), place: plan.position }))
 }
 
 fn validate(request: &Request, import: &PolicyImport) -> Result<(), Problem> {

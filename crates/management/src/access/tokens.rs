@@ -1,57 +1,18 @@
 //! Endpoints for management API tokens. A token's secret is returned only once, when the token is created.
 
-use crate::{access::block_rules::resolve_expiry, call::Call, condition, json_body::body, schemas::RoleName};
+use crate::{access::block_rules::resolve_expiry, call::Call, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{ApiToken, Condition, ManagedChange, Role, TOKEN_REMARK_BYTES_MAX};
+use rollcall_api_model as api;
+use rollcall_cluster::{ApiToken, Condition, ManagedChange, TOKEN_REMARK_BYTES_MAX};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"role\":\"viewer|operator|admin\",\"expires_in_s\":3600,\"remark\":\"…\"}; role is required; expires_at (Unix time in milliseconds) may replace expires_in_s";
 
-#[derive(Serialize, ToSchema)]
-struct Tokens {
-    tokens: Vec<TokenResponse>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = Token)]
-struct TokenResponse {
-    id: String,
-    #[schema(value_type = RoleName)]
-    role: Role,
-    remark: String,
-    created_by: String,
-    created_at: u64,
-    expires_at: Option<u64>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Issued {
-    /// The bearer token. It is returned only in this response.
-    token: String,
-    #[serde(flatten)]
-    shown: TokenResponse,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenToken {
-    #[schema(value_type = RoleName)]
-    role: Role,
-    #[serde(default)]
-    remark: String,
-    #[serde(default)]
-    expires_at: Option<u64>,
-    #[serde(default)]
-    expires_in_s: Option<u64>,
-}
-
-fn view(token: &ApiToken) -> TokenResponse {
-    TokenResponse {
+fn view(token: &ApiToken) -> api::Token {
+    api::Token {
         id: token.id.clone(),
-        role: token.role,
+        role: token.role.into(),
         remark: token.remark.clone(),
         created_by: token.created_by.clone(),
         created_at: token.created_at.0,
@@ -63,7 +24,7 @@ fn view(token: &ApiToken) -> TokenResponse {
 #[utoipa::path(
     get,
     path = "/api/v1/tokens",
-    responses((status = 200, description = "success", body = Tokens)),
+    responses((status = 200, description = "success", body = api::Tokens)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
@@ -71,7 +32,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         let tokens = state.access().tokens().values();
         tokens.filter(|token| !token.is_expired(now)).map(view).collect()
     })?;
-    Ok(json(StatusCode::OK, &Tokens { tokens }))
+    Ok(json(StatusCode::OK, &api::Tokens { tokens }))
 }
 
 /// Returns one API token, without its secret.
@@ -79,7 +40,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     get,
     path = "/api/v1/tokens/{id}",
     params(("id" = String, Path, description = "the id of the token", min_length = 1)),
-    responses((status = 200, description = "success", body = TokenResponse)),
+    responses((status = 200, description = "success", body = api::Token)),
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
@@ -92,12 +53,12 @@ pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Respon
 #[utoipa::path(
     post,
     path = "/api/v1/tokens",
-    request_body = GivenToken,
-    responses((status = 201, description = "created", body = Issued)),
+    request_body = api::GivenToken,
+    responses((status = 201, description = "created", body = api::Issued)),
 )]
 pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let given: GivenToken = body(request, BODY_ERROR).await?;
-    if given.role == Role::Client {
+    let given: api::GivenToken = body(request, BODY_ERROR).await?;
+    if given.role == api::Role::Client {
         return Err(Problem::invalid("invalid_token", "a token's role must be viewer, operator or admin"));
     }
     if given.remark.len() > TOKEN_REMARK_BYTES_MAX {
@@ -108,7 +69,7 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
     let token = ApiToken {
         id: issued.id,
         secret_hash: issued.secret_hash,
-        role: given.role,
+        role: given.role.into(),
         remark: given.remark,
         created_by: call.caller.name().to_owned(),
         created_at: call.deps.access.now(),
@@ -116,7 +77,7 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
     };
     let shown = view(&token);
     call.submit_change(Condition::Absent, ManagedChange::AddToken(Box::new(token))).await?;
-    Ok(json(StatusCode::CREATED, &Issued { token: issued.plaintext, shown }))
+    Ok(json(StatusCode::CREATED, &api::Issued { token: issued.plaintext, shown }))
 }
 
 /// Deletes an API token.

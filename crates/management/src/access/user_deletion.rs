@@ -4,31 +4,23 @@ use super::user_changes::user_problem;
 use crate::{call::Call, condition, json_body::import_body};
 use actix_http::{Request, Response};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{Condition, ManagedChange, Role, User};
 use rollcall_http_gateway::error_response::Problem;
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 /// The maximum number of names in one request, which becomes one log entry.
 const NAMES_MAX: usize = 2_000;
 const BODY_ERROR: &str = "the body must be {\"usernames\":[\"…\"]}";
 
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenUserDeletion {
-    #[schema(max_items = 2000)]
-    usernames: Vec<String>,
-}
-
 /// Deletes users atomically, with one audit record. Unknown names are skipped.
 #[utoipa::path(
     post,
     path = "/api/v1/user-deletions",
-    request_body = GivenUserDeletion,
+    request_body = api::GivenUserDeletion,
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn delete(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let GivenUserDeletion { usernames } = import_body(request, BODY_ERROR).await?;
+    let api::GivenUserDeletion { usernames } = import_body(request, BODY_ERROR).await?;
     if usernames.len() > NAMES_MAX {
         return Err(Problem::invalid("invalid_user", "a request may delete at most 2000 users"));
     }

@@ -1,18 +1,17 @@
 //! The endpoint that imports users in batches, with clear passwords or the hashes of another broker.
 
 use super::user_changes::{check_password_length, hash_password, user_problem};
-use crate::{call::Call, caller::refusal_problem, json_body::import_body, schemas::RoleName};
+use crate::{call::Call, caller::refusal_problem, json_body::import_body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{
     ClusterOutcome, ClusterState, Condition, ManagedChange, PasswordHash, Role, User, UserCredentials, UserImport,
     UserImportResult, mark_foreign_hash,
 };
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_passwords::ForeignHash;
-use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
-use utoipa::ToSchema;
 
 /// The maximum number of users in one request, which becomes one log entry.
 const USERS_PER_REQUEST_MAX: usize = 2_000;
@@ -20,51 +19,6 @@ const USERS_PER_REQUEST_MAX: usize = 2_000;
 const CLEAR_PASSWORDS_MAX: usize = 100;
 const BODY_ERROR: &str = "the body must be {\"users\":[{\"username\":\"…\",\"password_hash\":\"…\"}],\"replace\":false,\"dry_run\":false}; a user may have password instead of password_hash";
 const TOO_MANY_ERROR: &str = "a request may have at most 2000 users, and at most 100 of them with a clear password";
-
-#[derive(Deserialize, ToSchema)] // No `Debug`, because this type holds passwords.
-#[serde(deny_unknown_fields)]
-struct GivenUserImport {
-    #[schema(max_items = 2000)]
-    users: Vec<GivenImportedUser>,
-    /// Also sets the passwords of existing users with role `client`, and creates deleted users again.
-    #[serde(default)]
-    replace: bool,
-    /// Returns the results without changing anything.
-    #[serde(default)]
-    dry_run: bool,
-}
-
-/// A user with exactly one of `password` and `password_hash`.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenImportedUser {
-    username: String,
-    #[serde(default)]
-    password: Option<String>,
-    /// A hash from Mosquitto or EMQX.
-    #[serde(default)]
-    password_hash: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct ImportedUsers {
-    /// In the order of the request.
-    users: Vec<ImportedUser>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct ImportedUser {
-    username: String,
-    /// `created`, `replaced`, `unchanged`, `exists`, `deleted` or `invalid`.
-    result: &'static str,
-    /// The role of the user that was kept, if the result is `exists`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<RoleName>)]
-    role: Option<Role>,
-    /// The cause, if the result is `invalid`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    detail: Option<&'static str>,
-}
 
 /// A valid user of the request.
 struct Candidate {
@@ -84,11 +38,11 @@ enum Secret {
 #[utoipa::path(
     post,
     path = "/api/v1/users",
-    request_body = GivenUserImport,
-    responses((status = 200, description = "the result for each user", body = ImportedUsers)),
+    request_body = api::GivenUserImport,
+    responses((status = 200, description = "the result for each user", body = api::ImportedUsers)),
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let GivenUserImport { users, replace, dry_run } = import_body(request, BODY_ERROR).await?;
+    let api::GivenUserImport { users, replace, dry_run } = import_body(request, BODY_ERROR).await?;
     let clear_passwords = users.iter().filter(|user| user.password.is_some()).count();
     if users.len() > USERS_PER_REQUEST_MAX || clear_passwords > CLEAR_PASSWORDS_MAX {
         return Err(Problem::invalid("invalid_user", TOO_MANY_ERROR));
@@ -101,16 +55,19 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     })?;
     let mut plans = plans.map_err(|refusal| refusal_problem(&refusal))?.into_iter();
     candidates.retain(|candidate| {
-        plans.next().inspect(|plan| report[candidate.index].set(*plan)).is_some_and(UserImportResult::is_change)
+        plans
+            .next()
+            .inspect(|plan| set_result(&mut report[candidate.index], *plan))
+            .is_some_and(UserImportResult::is_change)
     });
     if !dry_run && !candidates.is_empty() {
         store(call, candidates, replace, &mut report).await?;
     }
-    Ok(json(StatusCode::OK, &ImportedUsers { users: report }))
+    Ok(json(StatusCode::OK, &api::ImportedUsers { users: report }))
 }
 
 /// Returns a report in which every user is still `invalid`, and the users that passed validation.
-fn validate_all(users: Vec<GivenImportedUser>) -> (Vec<ImportedUser>, Vec<Candidate>) {
+fn validate_all(users: Vec<api::GivenImportedUser>) -> (Vec<api::ImportedUser>, Vec<Candidate>) {
     let (mut report, mut candidates, mut names) = (Vec::new(), Vec::new(), HashSet::new());
     for (index, given) in users.into_iter().enumerate() {
         let username = given.username.clone();
@@ -118,14 +75,14 @@ fn validate_all(users: Vec<GivenImportedUser>) -> (Vec<ImportedUser>, Vec<Candid
             true => validate(given),
             false => Err("the user name occurs earlier in this request"),
         };
-        let detail = secret.as_ref().err().copied();
-        report.push(ImportedUser { username: username.clone(), result: "invalid", role: None, detail });
+        let detail = secret.as_ref().err().copied().map(str::to_owned);
+        report.push(api::ImportedUser { username: username.clone(), result: "invalid".to_owned(), role: None, detail });
         candidates.extend(secret.ok().map(|secret| Candidate { index, username, secret }));
     }
     (report, candidates)
 }
 
-fn validate(given: GivenImportedUser) -> Result<Secret, &'static str> {
+fn validate(given: api::GivenImportedUser) -> Result<Secret, &'static str> {
     let user = User { username: given.username, password_hash: "$".to_owned(), role: Role::Client };
     user.validate().map_err(|error| user_problem(error).detail())?;
     match (given.password, given.password_hash) {
@@ -146,7 +103,7 @@ async fn store(
     call: &Call<'_>,
     candidates: Vec<Candidate>,
     replace: bool,
-    report: &mut [ImportedUser],
+    report: &mut [api::ImportedUser],
 ) -> Result<(), Problem> {
     let (mut indexes, mut users) = (Vec::new(), Vec::new());
     for Candidate { index, username, secret } in candidates {
@@ -162,9 +119,11 @@ async fn store(
     call.read_state(|state| {
         for (index, user) in indexes.iter().zip(&users) {
             match state.plan_user_import(&user.username, Some(&user.password_hash.0), replace) {
-                kept @ (UserImportResult::Exists(_) | UserImportResult::Deleted) => report[*index].set(kept),
+                kept @ (UserImportResult::Exists(_) | UserImportResult::Deleted) => {
+                    set_result(&mut report[*index], kept)
+                }
                 _ if is_applied => {}
-                _ => report[*index].set(UserImportResult::Unchanged),
+                _ => set_result(&mut report[*index], UserImportResult::Unchanged),
             }
         }
     })
@@ -180,14 +139,13 @@ impl Candidate {
     }
 }
 
-impl ImportedUser {
-    fn set(&mut self, result: UserImportResult) {
-        (self.result, self.role) = match result {
-            UserImportResult::Created => ("created", None),
-            UserImportResult::Replaced => ("replaced", None),
-            UserImportResult::Unchanged => ("unchanged", None),
-            UserImportResult::Exists(role) => ("exists", Some(role)),
-            UserImportResult::Deleted => ("deleted", None),
-        };
-    }
+fn set_result(user: &mut api::ImportedUser, result: UserImportResult) {
+    let (name, role) = match result {
+        UserImportResult::Created => ("created", None),
+        UserImportResult::Replaced => ("replaced", None),
+        UserImportResult::Unchanged => ("unchanged", None),
+        UserImportResult::Exists(role) => ("exists", Some(role)),
+        UserImportResult::Deleted => ("deleted", None),
+    };
+    (user.result, user.role) = (name.to_owned(), role.map(api::Role::from));
 }

@@ -1,19 +1,13 @@
 //! Endpoints for users and their roles. Responses never contain passwords or password hashes.
 
 use super::user_changes;
-use crate::{
-    call::Call,
-    condition,
-    json_body::body,
-    schemas::{RoleName, UserShape},
-};
+use crate::{call::Call, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{ManagedChange, Role, User};
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
-use serde::{Deserialize, Serialize};
 use std::ops::Bound::{Excluded, Unbounded};
-use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -23,54 +17,12 @@ const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 const BODY_ERROR: &str = "the body must be {\"role\":\"client|viewer|operator|admin\",\"password\":\"…\"}; for an existing user, either field may be omitted";
 const PASSWORD_BODY_ERROR: &str = "the body must be {\"password\":\"…\"}";
 
-#[derive(Serialize)]
-struct UserResponse<'a> {
-    username: &'a str,
-    role: Role,
-    /// Whether the user can authenticate with SCRAM-SHA-256.
-    scram: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Users {
-    users: Vec<OwnedUserResponse>,
-    /// The value of `after` for the next page; null on the last page.
-    next: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = User)]
-struct OwnedUserResponse {
-    username: String,
-    #[schema(value_type = RoleName)]
-    role: Role,
-}
-
-/// A user to create or update. A new user requires a password.
-#[derive(Deserialize, ToSchema)] // No `Debug`, because this type holds a password.
-#[serde(deny_unknown_fields)]
-struct GivenUser {
-    #[serde(default)]
-    username: Option<String>,
-    #[serde(default)]
-    #[schema(value_type = Option<RoleName>)]
-    role: Option<Role>,
-    #[serde(default)]
-    password: Option<String>,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct GivenPassword {
-    password: String,
-}
-
 /// Lists the users, sorted by name.
 #[utoipa::path(
     get,
     path = "/api/v1/users",
     params(("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = Users)),
+    responses((status = 200, description = "success", body = api::Users)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
@@ -79,10 +31,10 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let after = parameters.get("after").unwrap_or_default();
     let page = call.read_state(|state| {
         let mut following = state.users().range::<str, _>((Excluded(after), Unbounded)).map(|(_, user)| user);
-        let shown = |user: &User| OwnedUserResponse { username: user.username.clone(), role: user.role };
-        let users: Vec<OwnedUserResponse> = following.by_ref().take(limit).map(shown).collect();
+        let shown = |user: &User| api::User { username: user.username.clone(), role: user.role.into() };
+        let users: Vec<api::User> = following.by_ref().take(limit).map(shown).collect();
         let next = following.next().and_then(|_| users.last()).map(|last| last.username.clone());
-        Users { users, next }
+        api::Users { users, next }
     })?;
     Ok(json(StatusCode::OK, &page))
 }
@@ -92,7 +44,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     get,
     path = "/api/v1/users/{username}",
     params(("username" = String, Path, description = "the user name", min_length = 1)),
-    responses((status = 200, description = "success", body = UserShape)),
+    responses((status = 200, description = "success", body = api::UserAlone)),
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, name)
@@ -109,7 +61,12 @@ fn object_response(
         state.user(name).map(|user| (user.tag(), user.role, scram))
     })?;
     let (tag, role, scram) = found.ok_or(Problem::NO_SUCH_USER)?;
-    Ok(condition::json_with_etag(request, status, tag, &UserResponse { username: name, role, scram }))
+    Ok(condition::json_with_etag(
+        request,
+        status,
+        tag,
+        &api::UserAlone { username: name.to_owned(), role: role.into(), scram },
+    ))
 }
 
 /// Creates or updates a user.
@@ -117,12 +74,12 @@ fn object_response(
     put,
     path = "/api/v1/users/{username}",
     params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = GivenUser,
-    responses((status = 200, description = "updated", body = UserShape), (status = 201, description = "created", body = UserShape)),
+    request_body = api::GivenUser,
+    responses((status = 200, description = "updated", body = api::UserAlone), (status = 201, description = "created", body = api::UserAlone)),
 )]
 pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: GivenUser = body(request, BODY_ERROR).await?;
+    let given: api::GivenUser = body(request, BODY_ERROR).await?;
     if given.username.as_ref().is_some_and(|name| *name != username) {
         return Err(Problem::invalid(
             "invalid_user",
@@ -131,7 +88,7 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
     }
     let present = call.read_state(|state| state.user(&username).map(|user| user.role))?;
     let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
-    match (given.password, given.role, present) {
+    match (given.password, given.role.map(Role::from), present) {
         (Some(password), role, present) => {
             user_changes::put(call, only_if, &username, role.or(present).unwrap_or_default(), password).await?;
         }
@@ -147,7 +104,7 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String
     put,
     path = "/api/v1/users/{username}/password",
     params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
-    request_body = GivenPassword,
+    request_body = api::GivenPassword,
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn set_password(
@@ -156,7 +113,7 @@ pub(crate) async fn set_password(
     username: String,
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let GivenPassword { password } = body(request, PASSWORD_BODY_ERROR).await?;
+    let api::GivenPassword { password } = body(request, PASSWORD_BODY_ERROR).await?;
     user_changes::set_password(call, only_if, username, password).await?;
     Ok(condition::no_content())
 }

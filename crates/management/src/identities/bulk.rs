@@ -2,7 +2,7 @@
 
 use super::{
     FULL, INVALID,
-    json::{GivenIdentity, IdentityResponse, new_client_id},
+    json::{into_update, new_client_id, with_keys},
     require_format,
 };
 use crate::call::Call;
@@ -10,6 +10,7 @@ use actix_http::{Payload, Request, Response, StatusCode};
 use actix_web::rt::time::timeout;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{DeviceIdentities, StreamTruncated};
 use rollcall_http_gateway::{
@@ -21,10 +22,8 @@ use rollcall_http_gateway::{
 use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityPageQuery, Precondition};
 use rollcall_resources::decode_json;
 use rollcall_types::{ClientId, PartitionId};
-use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
-use utoipa::ToSchema;
 
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// An import commits its lines when it has read this many, or [`BATCH_BYTES_MAX`].
@@ -40,19 +39,6 @@ const BUFFERED_PAGES_MAX: usize = 2;
 /// The maximum length of the part of an error that may quote the request.
 const CAUSE_BYTES_MAX: usize = 512;
 
-/// One device identity per line, each as in `PUT /api/v1/device-identities/{client_id}` and with `client_id`.
-#[derive(ToSchema)]
-#[schema(value_type = String, format = Binary)]
-#[allow(dead_code, reason = "this type exists only for its OpenAPI schema")]
-struct IdentityLines(Vec<u8>);
-
-#[derive(Default, Serialize, ToSchema)]
-struct Imported {
-    created: u64,
-    updated: u64,
-    unchanged: u64,
-}
-
 /// Why an import stopped.
 struct Stopped(Problem, String);
 
@@ -64,7 +50,7 @@ impl From<Problem> for Stopped {
 
 struct Import<'a> {
     call: &'a Call<'a>,
-    totals: Imported,
+    totals: api::Imported,
     batch: Vec<(ClientId, IdentityChange)>,
     batch_bytes: usize,
     line_number: u64,
@@ -74,17 +60,18 @@ struct Import<'a> {
 #[utoipa::path(
     post,
     path = "/api/v1/device-identities",
-    request_body(content = IdentityLines, content_type = "application/x-ndjson"),
-    responses((status = 200, description = "success", body = Imported)),
+    request_body(content = api::IdentityLines, content_type = "application/x-ndjson"),
+    responses((status = 200, description = "success", body = api::Imported)),
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let mut payload = request.take_payload();
-    let mut import = Import { call, totals: Imported::default(), batch: Vec::new(), batch_bytes: 0, line_number: 0 };
+    let mut import =
+        Import { call, totals: api::Imported::default(), batch: Vec::new(), batch_bytes: 0, line_number: 0 };
     let Err(Stopped(problem, cause)) = import.run(&mut payload).await else {
         return Ok(json(StatusCode::OK, &import.totals));
     };
     let _rest = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = payload.next().await {} }).await;
-    let Imported { created, updated, unchanged } = import.totals;
+    let api::Imported { created, updated, unchanged } = import.totals;
     let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
     Ok(problem.response_with_detail(&format!(
         "{cause}; {} identities were imported before that, and importing them again is safe",
@@ -153,12 +140,14 @@ fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientI
     if line.is_empty() {
         return Ok(None);
     }
-    let given: GivenIdentity = serde_json::from_slice(line).map_err(|_| match serde_json::from_slice(line) {
-        Ok(value) => decode_json::<GivenIdentity>(&value).err().map_or("a field is repeated".into(), |e| e.to_string()),
+    let given: api::GivenIdentity = serde_json::from_slice(line).map_err(|_| match serde_json::from_slice(line) {
+        Ok(value) => {
+            decode_json::<api::GivenIdentity>(&value).err().map_or("a field is repeated".into(), |e| e.to_string())
+        }
         Err(error) => format!("invalid JSON at column {}; each line must be one JSON object", error.column()),
     })?;
     let client_id = new_client_id(given.client_id.as_deref().unwrap_or_default(), client_id_bytes_max)?;
-    Ok(Some((client_id, IdentityChange::Put(given.into_update(Precondition::None)?))))
+    Ok(Some((client_id, IdentityChange::Put(into_update(given, Precondition::None)?))))
 }
 
 /// Downloads all device identities with their keys, in the format that an import accepts.
@@ -168,7 +157,7 @@ fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientI
     responses((
         status = 200,
         description = "one identity per line; if the export fails partway, the connection is aborted",
-        body = IdentityLines,
+        body = api::IdentityLines,
         content_type = "application/x-ndjson",
     )),
 )]
@@ -192,8 +181,7 @@ async fn send_pages(store: Arc<dyn DeviceIdentities>, sender: mpsc::Sender<Resul
             after = page.identities.last().filter(|_| page.has_more).map(|(last, _)| last.as_str().to_owned());
             let mut lines = Vec::new();
             for (client_id, identity) in page.identities {
-                lines
-                    .extend(serde_json::to_vec(&IdentityResponse::with_keys(&client_id, identity)).unwrap_or_default());
+                lines.extend(serde_json::to_vec(&with_keys(&client_id, identity)).unwrap_or_default());
                 lines.push(b'\n');
             }
             // An empty chunk would end a chunked response.

@@ -7,8 +7,9 @@ use crate::{call::Call, clients::path_client_id, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-pub(super) use json::IdentityResponse;
-use json::{GivenIdentity, new_client_id};
+pub(super) use json::with_keys;
+use json::{into_update, new_client_id, summary, without_keys};
+use rollcall_api_model as api;
 use rollcall_cluster::{AuditAction, ClusterState, Condition};
 use rollcall_contracts::IdentitiesUnavailable;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
@@ -16,8 +17,6 @@ use rollcall_identities::{
     IDENTITIES_FORMAT, Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, Precondition,
 };
 use rollcall_types::{ClientId, PartitionId};
-use serde::Serialize;
-use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -35,15 +34,6 @@ const FULL: Problem = Problem::new(
     "limit_reached",
     "the device identities of a partition have reached their limit of 256 MiB; delete some first",
 );
-
-#[derive(Serialize, ToSchema)]
-struct DeviceIdentities {
-    device_identities: Vec<IdentityResponse>,
-    /// The value of `after` for the next page; null on the last page. A page may be short and still have one.
-    next: Option<String>,
-    /// The number of all identities, regardless of the parameters.
-    total: u64,
-}
 
 /// A member that runs an earlier release could not read identities, and would not understand a query for them.
 pub(super) fn require_format(call: &Call<'_>) -> Result<(), Problem> {
@@ -67,7 +57,7 @@ pub(super) async fn query_all(call: &Call<'_>, query: &IdentityPageQuery) -> Res
     get,
     path = "/api/v1/device-identities",
     params(("prefix" = Option<String>, Query, description = "only client ids that start with this text"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = DeviceIdentities)),
+    responses((status = 200, description = "success", body = api::DeviceIdentities)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
@@ -80,8 +70,8 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let total = pages.iter().map(|page| page.total).sum();
     let (merged, has_more) = merge(pages, limit as usize);
     let next = merged.last().filter(|_| has_more).map(|(client_id, _)| client_id.as_str().to_owned());
-    let device_identities = merged.into_iter().map(|(id, one)| IdentityResponse::without_keys(&id, one)).collect();
-    Ok(json(StatusCode::OK, &DeviceIdentities { device_identities, next, total }))
+    let device_identities = merged.into_iter().map(|(id, one)| without_keys(&id, one)).collect();
+    Ok(json(StatusCode::OK, &api::DeviceIdentities { device_identities, next, total }))
 }
 
 /// Merges the pages up to the first client id after which a partition has more. Also returns whether more follow.
@@ -106,11 +96,11 @@ async fn find(call: &Call<'_>, client_id: &ClientId) -> Result<Identity, Problem
     get,
     path = "/api/v1/device-identities/{client_id}",
     params(("client_id" = String, Path, description = "the client id", min_length = 1)),
-    responses((status = 200, description = "success", body = IdentityResponse)),
+    responses((status = 200, description = "success", body = api::DeviceIdentity)),
 )]
 pub(super) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = path_client_id(call, text)?;
-    Ok(json(StatusCode::OK, &IdentityResponse::without_keys(&client_id, find(call, &client_id).await?)))
+    Ok(json(StatusCode::OK, &without_keys(&client_id, find(call, &client_id).await?)))
 }
 
 /// Returns one device identity with its keys.
@@ -118,13 +108,13 @@ pub(super) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, 
     get,
     path = "/api/v1/device-keys/{client_id}",
     params(("client_id" = String, Path, description = "the client id", min_length = 1)),
-    responses((status = 200, description = "success", body = IdentityResponse)),
+    responses((status = 200, description = "success", body = api::DeviceIdentity)),
 )]
 pub(super) async fn keys(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = path_client_id(call, text)?;
     let identity = find(call, &client_id).await?;
     call.record_audit(AuditAction::ReadDeviceKeys, client_id.as_str(), "").await?;
-    Ok(json(StatusCode::OK, &IdentityResponse::with_keys(&client_id, identity)))
+    Ok(json(StatusCode::OK, &with_keys(&client_id, identity)))
 }
 
 /// Creates or updates a device identity, and returns it with its keys. Disabling it disconnects the device.
@@ -132,8 +122,8 @@ pub(super) async fn keys(call: &Call<'_>, text: &str) -> Result<Response<Bytes>,
     put,
     path = "/api/v1/device-identities/{client_id}",
     params(("client_id" = String, Path, description = "the client id", min_length = 1), ("If-Match" = Option<String>, Header, description = "* to apply only if the identity exists"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the identity does not exist yet")),
-    request_body = GivenIdentity,
-    responses((status = 200, description = "updated", body = IdentityResponse), (status = 201, description = "created", body = IdentityResponse)),
+    request_body = api::GivenIdentity,
+    responses((status = 200, description = "updated", body = api::DeviceIdentity), (status = 201, description = "created", body = api::DeviceIdentity)),
 )]
 pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> Result<Response<Bytes>, Problem> {
     let only_if = match condition::from_request(request)? {
@@ -143,13 +133,13 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
         // An identity has no ETag, so none matches.
         Condition::Tagged(_) => return Err(Problem::PRECONDITION_FAILED),
     };
-    let given: GivenIdentity = body(request, BODY_ERROR).await?;
+    let given: api::GivenIdentity = body(request, BODY_ERROR).await?;
     if given.client_id.as_ref().is_some_and(|other| other != text) {
         return Err(INVALID.with_detail("the client_id in the body does not match the one in the path"));
     }
-    let summary = given.summary();
+    let summary = summary(&given);
     let checked =
-        new_client_id(text, call.worker.client_id_bytes_max).and_then(|id| Ok((id, given.into_update(only_if)?)));
+        new_client_id(text, call.worker.client_id_bytes_max).and_then(|id| Ok((id, into_update(given, only_if)?)));
     let (client_id, update) = match checked {
         Ok(valid) => valid,
         Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
@@ -161,7 +151,7 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
             IdentityOutcome::Full => return Err(FULL),
             IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
         };
-    Ok(json(status, &IdentityResponse::with_keys(&client_id, find(call, &client_id).await?)))
+    Ok(json(status, &with_keys(&client_id, find(call, &client_id).await?)))
 }
 
 /// Deletes a device identity, and disconnects the device.

@@ -1,14 +1,13 @@
 //! The endpoints that list the records that block a sink, and skip one of them.
 
-use super::{RecordResponse, audit, run};
+use super::{audit, record_response, run};
 use crate::{call::Call, condition};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_resources::integration::BlockingRecord;
-use serde::Serialize;
-use utoipa::ToSchema;
 
 pub(super) const NOT_BLOCKING: Problem = Problem::new(
     StatusCode::CONFLICT,
@@ -16,39 +15,22 @@ pub(super) const NOT_BLOCKING: Problem = Problem::new(
     "no blocking record has this position; it may have been delivered or skipped. List the blocking records again",
 );
 
-#[derive(Serialize, ToSchema)]
-struct BlockingRecords {
-    blocking_records: Vec<BlockingRecordResponse>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = BlockingRecord)]
-struct BlockingRecordResponse {
-    /// Identifies the record in a request to skip it.
-    position: String,
-    /// The target's last answer, or why the target cannot be reached; null if no attempt has failed.
-    error: Option<String>,
-    /// The pending records of the same inbox group, including this one.
-    pending: u64,
-    record: Option<RecordResponse>,
-}
-
 /// Lists the oldest pending record of each inbox group, if it fails or has waited for 5 s.
 #[utoipa::path(
     get,
     path = "/api/v1/sinks/{name}/blocking-records",
     params(("name" = String, Path)),
-    responses((status = 200, description = "success", body = BlockingRecords)),
+    responses((status = 200, description = "success", body = api::BlockingRecords)),
 )]
 pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let records = run(call, call.deps.integration.blocking_records(name)).await?;
-    let shown = |BlockingRecord { position, error, pending, record }| BlockingRecordResponse {
+    let shown = |BlockingRecord { position, error, pending, record }| api::BlockingRecord {
         position,
         error,
         pending,
-        record: record.map(RecordResponse::from),
+        record: record.map(record_response),
     };
-    Ok(json(StatusCode::OK, &BlockingRecords { blocking_records: records.into_iter().map(shown).collect() }))
+    Ok(json(StatusCode::OK, &api::BlockingRecords { blocking_records: records.into_iter().map(shown).collect() }))
 }
 
 /// Moves a blocking record to the dead letters. Repeating the request never moves another record.

@@ -1,9 +1,10 @@
 //! Searches the message history and a client's connection history.
 
-use super::{RecordResponse, limit, run};
+use super::{limit, record_response, run};
 use crate::{call::Call, json_body::with_cause};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_contracts::filter_matches;
 use rollcall_expression::Condition;
 use rollcall_http_gateway::{
@@ -13,10 +14,7 @@ use rollcall_http_gateway::{
 };
 use rollcall_resources::integration::{HistoryQuery, RecordFields};
 use rollcall_types::{MessageId, Record, check_topic_filter};
-use serde::Serialize;
-use serde_json::Value;
 use std::sync::Arc;
-use utoipa::ToSchema;
 
 const MESSAGE_PARAMETERS: &[&str] = &["topic", "client_id", "where", "from", "to", "cursor", "limit"];
 const CONNECTION_PARAMETERS: &[&str] = &["from", "to", "cursor", "limit"];
@@ -25,27 +23,6 @@ const NO_SUCH_MESSAGE: Problem = Problem::new(
     "unknown_message",
     "the history has no message with this id, which is 32 hexadecimal digits",
 );
-
-#[derive(Serialize, ToSchema)]
-struct Messages {
-    messages: Vec<RecordResponse>,
-    /// The cursor of the next page; null on the last one. A page may be short or empty and still have one.
-    next: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Connections {
-    /// Connects and disconnects, oldest first, in the format of `$events/client_connected` and `client_disconnected`.
-    #[schema(value_type = Vec<Object>)]
-    events: Vec<Value>,
-    next: Option<String>,
-    /// How much of the requested time the history covers. This field and the next two are null on later pages, and if
-    /// the history covers none of that time or is too long to search in one request.
-    covered_ms: Option<u64>,
-    online_ms: Option<u64>,
-    /// From 0 to 1.
-    online_share: Option<f64>,
-}
 
 fn query(
     parameters: &Parameters<'_>,
@@ -73,7 +50,7 @@ fn query(
         ("cursor" = Option<String>, Query),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000),
     ),
-    responses((status = 200, description = "success", body = Messages)),
+    responses((status = 200, description = "success", body = api::Messages)),
 )]
 pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Response<Bytes>, Problem> {
     let unknown = "unknown query parameter; valid parameters are topic, client_id, where, from, to, cursor and limit";
@@ -94,7 +71,7 @@ pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Respo
     let page = run(call, call.deps.integration.messages(query(&parameters, filter)?)).await?;
     Ok(json(
         StatusCode::OK,
-        &Messages { messages: page.items.into_iter().map(RecordResponse::from).collect(), next: page.next },
+        &api::Messages { messages: page.items.into_iter().map(record_response).collect(), next: page.next },
     ))
 }
 
@@ -103,10 +80,10 @@ pub(crate) async fn messages(call: &Call<'_>, request: &Request) -> Result<Respo
     get,
     path = "/api/v1/messages/{id}",
     params(("id" = String, Path)),
-    responses((status = 200, description = "success", body = RecordResponse)),
+    responses((status = 200, description = "success", body = api::Record)),
 )]
 pub(crate) async fn message(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Problem> {
-    Ok(json(StatusCode::OK, &RecordResponse::from(find(call, id).await?)))
+    Ok(json(StatusCode::OK, &record_response(find(call, id).await?)))
 }
 
 pub(super) async fn find(call: &Call<'_>, id: &str) -> Result<Record, Problem> {
@@ -134,7 +111,7 @@ pub(super) async fn find(call: &Call<'_>, id: &str) -> Result<Record, Problem> {
         ("cursor" = Option<String>, Query),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000),
     ),
-    responses((status = 200, description = "success", body = Connections)),
+    responses((status = 200, description = "success", body = api::Connections)),
 )]
 pub(crate) async fn connections(call: &Call<'_>, client_id: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = parse_client_id(client_id, call.worker.client_id_bytes_max)?;
@@ -145,5 +122,8 @@ pub(crate) async fn connections(call: &Call<'_>, client_id: &str) -> Result<Resp
         history.events.items.iter().filter_map(|record| serde_json::from_slice(&record.message.payload).ok()).collect();
     let (covered_ms, online_ms) = history.covered_and_online_ms.unzip();
     let online_share = history.covered_and_online_ms.map(|(covered, online)| online as f64 / covered as f64);
-    Ok(json(StatusCode::OK, &Connections { events, next: history.events.next, covered_ms, online_ms, online_share }))
+    Ok(json(
+        StatusCode::OK,
+        &api::Connections { events, next: history.events.next, covered_ms, online_ms, online_share },
+    ))
 }

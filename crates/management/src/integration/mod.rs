@@ -9,16 +9,15 @@ pub(super) mod source_dead_letters;
 pub(super) mod status;
 pub(super) mod trace;
 
-use crate::{call::Call, messaging::message::MessageResponse, path::IntegrationEndpoint};
+use crate::{call::Call, messaging::message::message_response, path::IntegrationEndpoint};
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::{AuditAction, ClusterState};
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters};
 use rollcall_resources::integration::IntegrationError;
 use rollcall_types::{Message, Record};
-use serde::Serialize;
 use std::pin::pin;
-use utoipa::ToSchema;
 
 const LIMIT_DEFAULT: u64 = 100;
 const LIMIT_MAX: u64 = 1_000;
@@ -56,31 +55,14 @@ pub(super) async fn dispatch(
     }
 }
 
-/// A message with its envelope.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Record)]
-struct RecordResponse {
-    id: String,
-    /// When the broker received the message.
-    at: u64,
-    client_id: String,
-    username: String,
-    /// The publisher's IP address; empty if it is not known.
-    address: String,
-    #[serde(flatten)]
-    message: MessageResponse,
-}
-
-impl From<Record> for RecordResponse {
-    fn from(Record { id, client_id, username, address, message }: Record) -> Self {
-        RecordResponse {
-            id: id.to_string(),
-            at: id.unix_ms(),
-            client_id: client_id.to_string(),
-            username: username.to_string(),
-            address: address.to_string(),
-            message: MessageResponse::from_message(Message::clone(&message)),
-        }
+fn record_response(Record { id, client_id, username, address, message }: Record) -> api::Record {
+    api::Record {
+        id: id.to_string(),
+        at: id.unix_ms(),
+        client_id: client_id.to_string(),
+        username: username.to_string(),
+        address: address.to_string(),
+        message: message_response(Message::clone(&message)),
     }
 }
 

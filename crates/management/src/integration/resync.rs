@@ -8,36 +8,28 @@ use crate::{
 };
 use actix_http::{Request, Response};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::{
     error_response::Problem,
     request::{body, client_id_path::parse_client_id},
 };
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 const CLIENT_IDS_MAX: usize = 1_000;
 const BODY_ERROR: &str = "the body must be empty, or {\"client_ids\":[\"…\"]} with at most 1000 ids";
-
-#[derive(Default, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct Resync {
-    /// At most 1000 client ids. Without any, all clients are exported.
-    #[serde(default)]
-    client_ids: Vec<String>,
-}
 
 /// Starts exporting the current status of clients to a sink again.
 #[utoipa::path(
     post,
     path = "/api/v1/sinks/{name}/resync",
     params(("name" = String, Path)),
-    request_body = Resync,
+    request_body = api::Resync,
     responses((status = 204, description = "started")),
 )]
 pub(crate) async fn start(call: &Call<'_>, request: &mut Request, name: &str) -> Result<Response<Bytes>, Problem> {
     let bytes = body::read(request, IMPORT_BODY_BYTES_MAX, Problem::IMPORT_BODY_TOO_LARGE).await?;
-    let resync: Resync = if bytes.is_empty() { Resync::default() } else { parse_body(request, &bytes, BODY_ERROR)? };
+    let resync: api::Resync =
+        if bytes.is_empty() { api::Resync::default() } else { parse_body(request, &bytes, BODY_ERROR)? };
     if resync.client_ids.len() > CLIENT_IDS_MAX {
         return Err(Problem::bad_json(BODY_ERROR));
     }

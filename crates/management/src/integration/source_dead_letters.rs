@@ -2,54 +2,22 @@
 
 use super::{
     limit, run,
-    status::{ClearedDeadLetters, Owner, clear},
+    status::{Owner, clear},
 };
-use crate::{call::Call, messaging::message::MessageResponse};
+use crate::{call::Call, messaging::message::message_response};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_resources::integration::{DeadLetterAction, SourceDeadLetter, SourceRecord};
 use rollcall_types::{Message, QoS};
-use serde::Serialize;
-use utoipa::ToSchema;
 
-#[derive(Serialize, ToSchema)]
-struct SourceDeadLetters {
-    dead_letters: Vec<SourceDeadLetterResponse>,
-    /// The cursor of the next page; null on the last one.
-    next: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = SourceDeadLetter)]
-struct SourceDeadLetterResponse {
-    failed_at: u64,
-    reason: String,
-    /// True if only the start of the record is stored. A retry does not publish it.
-    truncated: bool,
-    record: SourceRecordResponse,
-}
-
-/// A record as the other system sent it, with its topic there.
-#[derive(Serialize, ToSchema)]
-#[schema(as = SourceRecord)]
-struct SourceRecordResponse {
-    key: String,
-    /// Set for Kafka, like `offset`.
-    partition: Option<i32>,
-    offset: Option<i64>,
-    #[serde(flatten)]
-    message: MessageResponse,
-}
-
-impl From<SourceDeadLetter> for SourceDeadLetterResponse {
-    fn from(SourceDeadLetter { failed_at_ms, reason, record, is_truncated }: SourceDeadLetter) -> Self {
-        let SourceRecord { topic, key, payload, qos, retain, properties, offset } = record;
-        let message = Message { topic, payload, qos: qos.unwrap_or(QoS::AtLeastOnce), retain, properties };
-        let (partition, offset) = offset.unzip();
-        let record = SourceRecordResponse { key, partition, offset, message: MessageResponse::from_message(message) };
-        SourceDeadLetterResponse { failed_at: failed_at_ms, reason, truncated: is_truncated, record }
-    }
+fn view(SourceDeadLetter { failed_at_ms, reason, record, is_truncated }: SourceDeadLetter) -> api::SourceDeadLetter {
+    let SourceRecord { topic, key, payload, qos, retain, properties, offset } = record;
+    let message = Message { topic, payload, qos: qos.unwrap_or(QoS::AtLeastOnce), retain, properties };
+    let (partition, offset) = offset.unzip();
+    let record = api::SourceRecord { key, partition, offset, message: message_response(message) };
+    api::SourceDeadLetter { failed_at: failed_at_ms, reason, truncated: is_truncated, record }
 }
 
 /// Lists the records that a source could not publish, oldest first.
@@ -57,15 +25,15 @@ impl From<SourceDeadLetter> for SourceDeadLetterResponse {
     get,
     path = "/api/v1/sources/{name}/dead-letters",
     params(("name" = String, Path), ("cursor" = Option<String>, Query), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = SourceDeadLetters)),
+    responses((status = 200, description = "success", body = api::SourceDeadLetters)),
 )]
 pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let unknown = "unknown query parameter; valid parameters are cursor and limit";
     let parameters = Parameters::parse_known(call.query.as_deref(), &["cursor", "limit"], unknown)?;
     let (cursor, limit) = (parameters.get("cursor"), limit(&parameters)?);
     let page = run(call, call.deps.integration.source_dead_letters(name, cursor, limit)).await?;
-    let dead_letters = page.items.into_iter().map(SourceDeadLetterResponse::from).collect();
-    Ok(json(StatusCode::OK, &SourceDeadLetters { dead_letters, next: page.next }))
+    let dead_letters = page.items.into_iter().map(view).collect();
+    Ok(json(StatusCode::OK, &api::SourceDeadLetters { dead_letters, next: page.next }))
 }
 
 /// Queues a source's dead letters to be published with its current settings.
@@ -73,7 +41,7 @@ pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
     post,
     path = "/api/v1/sources/{name}/dead-letters/retry",
     params(("name" = String, Path)),
-    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+    responses((status = 200, description = "success", body = api::ClearedDeadLetters)),
 )]
 pub(crate) async fn retry(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     clear(call, Owner::Source, name, DeadLetterAction::Retry).await
@@ -84,7 +52,7 @@ pub(crate) async fn retry(call: &Call<'_>, name: &str) -> Result<Response<Bytes>
     delete,
     path = "/api/v1/sources/{name}/dead-letters",
     params(("name" = String, Path)),
-    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+    responses((status = 200, description = "success", body = api::ClearedDeadLetters)),
 )]
 pub(crate) async fn delete(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     clear(call, Owner::Source, name, DeadLetterAction::Delete).await

@@ -1,89 +1,13 @@
 //! The status of sinks and sources, and the dead letters of a sink.
 
-use super::{RecordResponse, limit, run};
+use super::{limit, record_response, run};
 use crate::call::Call;
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_resources::integration::{DeadLetter, DeadLetterAction, Health, decode_record};
-use serde::Serialize;
-use utoipa::ToSchema;
-
-/// `accepted` is the sum of `delivered`, `dead`, `pending` and all of `dropped`.
-#[derive(Serialize, ToSchema)]
-struct SinkStatus<'a> {
-    name: &'a str,
-    endpoint: String,
-    /// `connecting`, `connected`, `failing` or `disabled`.
-    state: &'static str,
-    /// Why the sink is failing.
-    error: Option<String>,
-    /// The age of the oldest pending record; null if there is none, or if it cannot be read.
-    oldest_pending_age_ms: Option<u64>,
-    accepted: u64,
-    delivered: u64,
-    dead: u64,
-    pending: u64,
-    dropped: SinkDrops,
-    /// The size of the pending records and the dead letters.
-    spool_bytes: u64,
-    spool_bytes_max: u64,
-    /// True if the spool has reached the limit that is in effect.
-    spool_full: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct SinkDrops {
-    spool_full: u64,
-    /// Dead letters that an operator deleted.
-    deleted: u64,
-    /// Messages that expired before an MQTT sink could send them.
-    expired: u64,
-}
-
-#[derive(Serialize, ToSchema)]
-struct SourceStatus<'a> {
-    name: &'a str,
-    endpoint: String,
-    /// `connecting`, `connected`, `failing` or `disabled`.
-    state: &'static str,
-    error: Option<String>,
-    published: u64,
-    /// Records that could not be published, including those that became dead letters.
-    dropped: u64,
-    /// The current number of dead letters.
-    dead: u64,
-    /// Dead letters that are queued for a retry. They are not part of `dead`.
-    retrying: u64,
-    /// Dropped records for which the dead letters had no space.
-    not_stored: u64,
-    /// The size of the dead letters, including the queued ones.
-    spool_bytes: u64,
-    spool_bytes_max: u64,
-}
-
-#[derive(Serialize, ToSchema)]
-struct DeadLetters {
-    dead_letters: Vec<DeadLetterResponse>,
-    /// The cursor of the next page; null on the last one.
-    next: Option<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = DeadLetter)]
-struct DeadLetterResponse {
-    failed_at: u64,
-    reason: String,
-    record: Option<RecordResponse>,
-}
-
-#[derive(Serialize, ToSchema)]
-pub(super) struct ClearedDeadLetters {
-    count: u64,
-    /// Those that were not handled in time. Repeat the request for them.
-    remaining: u64,
-}
 
 fn state_of(is_enabled: bool, health: Health) -> (&'static str, Option<String>) {
     match health {
@@ -99,22 +23,22 @@ fn state_of(is_enabled: bool, health: Health) -> (&'static str, Option<String>) 
     get,
     path = "/api/v1/sinks/{name}/status",
     params(("name" = String, Path)),
-    responses((status = 200, description = "success", body = SinkStatus)),
+    responses((status = 200, description = "success", body = api::SinkStatus)),
 )]
 pub(crate) async fn sink(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let status = run(call, call.deps.integration.sink_status(name)).await?;
     let (state, error) = state_of(status.is_enabled, status.health);
-    let response = SinkStatus {
-        name,
+    let response = api::SinkStatus {
+        name: name.to_owned(),
         endpoint: status.endpoint,
-        state,
+        state: state.to_owned(),
         error,
         oldest_pending_age_ms: status.oldest_pending_age_ms,
         accepted: status.accepted,
         delivered: status.delivered,
         dead: status.dead,
         pending: status.pending,
-        dropped: SinkDrops {
+        dropped: api::SinkDrops {
             spool_full: status.dropped_spool_full,
             deleted: status.dropped_deleted,
             expired: status.dropped_expired,
@@ -131,15 +55,15 @@ pub(crate) async fn sink(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
     get,
     path = "/api/v1/sources/{name}/status",
     params(("name" = String, Path)),
-    responses((status = 200, description = "success", body = SourceStatus)),
+    responses((status = 200, description = "success", body = api::SourceStatus)),
 )]
 pub(crate) async fn source(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let status = run(call, call.deps.integration.source_status(name)).await?;
     let (state, error) = state_of(status.is_enabled, status.health);
-    let response = SourceStatus {
-        name,
+    let response = api::SourceStatus {
+        name: name.to_owned(),
         endpoint: status.endpoint,
-        state,
+        state: state.to_owned(),
         error,
         published: status.published,
         dropped: status.dropped,
@@ -157,21 +81,21 @@ pub(crate) async fn source(call: &Call<'_>, name: &str) -> Result<Response<Bytes
     get,
     path = "/api/v1/sinks/{name}/dead-letters",
     params(("name" = String, Path), ("cursor" = Option<String>, Query), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = DeadLetters)),
+    responses((status = 200, description = "success", body = api::DeadLetters)),
 )]
 pub(crate) async fn dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let unknown = "unknown query parameter; valid parameters are cursor and limit";
     let parameters = Parameters::parse_known(call.query.as_deref(), &["cursor", "limit"], unknown)?;
     let page =
         run(call, call.deps.integration.dead_letters(name, parameters.get("cursor"), limit(&parameters)?)).await?;
-    let shown = |DeadLetter { failed_at_ms, reason, record }| DeadLetterResponse {
+    let shown = |DeadLetter { failed_at_ms, reason, record }| api::DeadLetter {
         failed_at: failed_at_ms,
         reason,
-        record: decode_record(&record).map(RecordResponse::from),
+        record: decode_record(&record).map(record_response),
     };
     Ok(json(
         StatusCode::OK,
-        &DeadLetters { dead_letters: page.items.into_iter().map(shown).collect(), next: page.next },
+        &api::DeadLetters { dead_letters: page.items.into_iter().map(shown).collect(), next: page.next },
     ))
 }
 
@@ -180,7 +104,7 @@ pub(crate) async fn dead_letters(call: &Call<'_>, name: &str) -> Result<Response
     post,
     path = "/api/v1/sinks/{name}/dead-letters/retry",
     params(("name" = String, Path)),
-    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+    responses((status = 200, description = "success", body = api::ClearedDeadLetters)),
 )]
 pub(crate) async fn retry_dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     clear(call, Owner::Sink, name, DeadLetterAction::Retry).await
@@ -191,7 +115,7 @@ pub(crate) async fn retry_dead_letters(call: &Call<'_>, name: &str) -> Result<Re
     delete,
     path = "/api/v1/sinks/{name}/dead-letters",
     params(("name" = String, Path)),
-    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+    responses((status = 200, description = "success", body = api::ClearedDeadLetters)),
 )]
 pub(crate) async fn delete_dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     clear(call, Owner::Sink, name, DeadLetterAction::Delete).await
@@ -218,7 +142,7 @@ pub(super) async fn clear(
         Owner::Source => (run(call, integration.source_status(name)).await?.dead, format!("sources/{name}")),
     };
     if dead == 0 {
-        return Ok(json(StatusCode::OK, &ClearedDeadLetters { count: 0, remaining: 0 }));
+        return Ok(json(StatusCode::OK, &api::ClearedDeadLetters { count: 0, remaining: 0 }));
     }
     let audited = match action {
         DeadLetterAction::Retry => AuditAction::RetryDeadLetters,
@@ -229,5 +153,5 @@ pub(super) async fn clear(
         Owner::Sink => run(call, integration.clear_dead_letters(name, action)).await?,
         Owner::Source => run(call, integration.clear_source_dead_letters(name, action)).await?,
     };
-    Ok(json(StatusCode::OK, &ClearedDeadLetters { count, remaining }))
+    Ok(json(StatusCode::OK, &api::ClearedDeadLetters { count, remaining }))
 }

@@ -1,9 +1,10 @@
 //! Shows who received a message from the history, and why a client did not.
 
-use super::{RecordResponse, history, run};
+use super::{history, record_response, run};
 use crate::{call::Call, diagnosis::delivery::explain};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model as api;
 use rollcall_http_gateway::{
     error_response::Problem,
     in_runtime::InRuntime,
@@ -12,40 +13,7 @@ use rollcall_http_gateway::{
 };
 use rollcall_resources::integration::{TraceEvent, TraceStep};
 use rollcall_types::ClientId;
-use serde::Serialize;
 use std::{collections::BTreeMap, pin::pin};
-use utoipa::ToSchema;
-
-#[derive(Serialize, ToSchema)]
-struct Trace {
-    message: RecordResponse,
-    recipients: Vec<Recipient>,
-    /// Nodes that did not respond. Their clients are missing.
-    unanswered: Vec<String>,
-    /// Nodes that may have forgotten steps, or have more than they returned.
-    incomplete: Vec<String>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Recipient {
-    client_id: String,
-    /// The furthest step: `acknowledged`, `refused`, `sent`, `queued` or `dropped`. It is `not_sent` if the client was
-    /// named in the request and has no step.
-    result: &'static str,
-    /// For `dropped`: `queue_full`, `client_offline`, `over_quota` or `too_large`. For `not_sent`, what the client's
-    /// current session suggests.
-    reason: Option<&'static str>,
-    steps: Vec<Step>,
-}
-
-#[derive(Serialize, ToSchema)]
-#[schema(as = TraceStep)]
-struct Step {
-    at: u64,
-    node: String,
-    event: &'static str,
-    reason: Option<&'static str>,
-}
 
 /// Returns how final an event is, its name, and the reason of a drop.
 fn describe(event: TraceEvent) -> (u8, &'static str, Option<&'static str>) {
@@ -61,14 +29,19 @@ fn describe(event: TraceEvent) -> (u8, &'static str, Option<&'static str>) {
     }
 }
 
-fn recipient((client_id, mut steps): (ClientId, Vec<(String, TraceStep)>)) -> Recipient {
+fn recipient((client_id, mut steps): (ClientId, Vec<(String, TraceStep)>)) -> api::Recipient {
     steps.sort_by_key(|(_, step)| (step.at_ms, describe(step.event).0));
     let (_, result, reason) = steps.iter().map(|(_, step)| describe(step.event)).max().unwrap_or_default();
     let shown = |(node, step): (String, TraceStep)| {
         let (_, event, reason) = describe(step.event);
-        Step { at: step.at_ms, node, event, reason }
+        api::TraceStep { at: step.at_ms, node, event: event.to_owned(), reason: reason.map(str::to_owned) }
     };
-    Recipient { client_id: client_id.to_string(), result, reason, steps: steps.into_iter().map(shown).collect() }
+    api::Recipient {
+        client_id: client_id.to_string(),
+        result: result.to_owned(),
+        reason: reason.map(str::to_owned),
+        steps: steps.into_iter().map(shown).collect(),
+    }
 }
 
 /// Shows what happened to a message for each recipient, or for one client.
@@ -76,7 +49,7 @@ fn recipient((client_id, mut steps): (ClientId, Vec<(String, TraceStep)>)) -> Re
     get,
     path = "/api/v1/messages/{id}/trace",
     params(("id" = String, Path), ("client_id" = Option<String>, Query, description = "only this client, with the reason if the message was not sent to it")),
-    responses((status = 200, description = "success", body = Trace)),
+    responses((status = 200, description = "success", body = api::Trace)),
 )]
 pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Problem> {
     let parameters =
@@ -104,10 +77,20 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
     if let Some(client_id) = only.filter(|_| recipients.is_empty()) {
         let future = pin!(explain(&*call.deps.clients, &record, &client_id, call.worker.queue_qos_0));
         let reason = Some(InRuntime { runtime: &call.deps.runtime, future }.await?);
-        recipients.push(Recipient { client_id: client_id.to_string(), result: "not_sent", reason, steps: Vec::new() });
+        recipients.push(api::Recipient {
+            client_id: client_id.to_string(),
+            result: "not_sent".to_owned(),
+            reason: reason.map(str::to_owned),
+            steps: Vec::new(),
+        });
     }
     Ok(json(
         StatusCode::OK,
-        &Trace { message: record.into(), recipients, unanswered: silent.into_values().collect(), incomplete },
+        &api::Trace {
+            message: record_response(record),
+            recipients,
+            unanswered: silent.into_values().collect(),
+            incomplete,
+        },
     ))
 }
