@@ -163,7 +163,7 @@ impl Components {
         Ok(Components {
             spool_space: Arc::new(SpoolSpaceMonitor::new(member.clone(), config.node.data_dir.clone())),
             rebalancer: Arc::new(ConnectionRebalancer::new(member.clone(), config.node.name.clone(), files)),
-            statistics: Arc::new(LoadSampler::new(member.clone(), alarm_sources.metrics.clone())),
+            statistics: Arc::new(LoadSampler::new(member.clone(), alarm_sources.counters.clone())),
             alarms: Arc::new(AlarmMonitor::new(config, alarm_sources, member.clone(), integration.clone())),
             store,
             member,

@@ -1,9 +1,11 @@
 //! Records the process's metrics and renders them in the Prometheus text format.
 
-use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use rollcall_http_gateway::RenderMetrics;
+use rollcall_operations::counters::{Counters, CountersRecorder};
 use std::{
-    sync::{Arc, OnceLock},
+    error::Error,
+    sync::{Arc, LazyLock, OnceLock},
     time::Duration,
 };
 
@@ -28,6 +30,7 @@ const BYTES_BUCKETS: &[f64] = &[
     64_000_000.0,
 ];
 
+static COUNTERS: LazyLock<Arc<Counters>> = LazyLock::new(Arc::default);
 static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 
 /// How often buffered samples are moved into the histograms, which frees their memory.
@@ -38,6 +41,11 @@ pub(crate) fn drain_samples() {
     if let Some(Some(handle)) = RECORDER.get() {
         handle.run_upkeep();
     }
+}
+
+/// Returns the counters that alarms and statistics read.
+pub(crate) fn counters() -> Arc<Counters> {
+    Arc::clone(&*COUNTERS)
 }
 
 /// Installs the recorder on the first call and returns a function that renders the metrics.
@@ -54,13 +62,56 @@ pub(crate) fn renderer() -> RenderMetrics {
             None
         }
     });
-    Arc::new(move || handle.as_ref().map(PrometheusHandle::render).unwrap_or_default())
+    Arc::new(move || handle.as_ref().map(|handle| render(&COUNTERS, handle)).unwrap_or_default())
 }
 
-fn install() -> Result<PrometheusHandle, BuildError> {
-    PrometheusBuilder::new()
+fn render(counters: &Counters, handle: &PrometheusHandle) -> String {
+    counters.export();
+    handle.render()
+}
+
+fn install() -> Result<PrometheusHandle, Box<dyn Error>> {
+    let exporter = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS_BUCKETS)?
         .set_buckets_for_metric(Matcher::Suffix("_bytes".to_owned()), BYTES_BUCKETS)?
         .set_buckets(COUNT_BUCKETS)?
-        .install_recorder()
+        .build_recorder();
+    let handle = exporter.handle();
+    metrics::set_global_recorder(CountersRecorder { counters: counters(), exporter })?;
+    Ok(handle)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use metrics::{counter, describe_counter, gauge, with_local_recorder};
+
+    fn record() {
+        describe_counter!("rollcall_connects_total", "CONNECTs by result");
+        counter!("rollcall_connects_total", "result" => "accepted").increment(2);
+        counter!("rollcall_connects_total", "result" => "busy").increment(0);
+        counter!("rollcall_messages_dropped_total", "reason" => "filtered").increment(3);
+        gauge!("rollcall_sessions_online").decrement(1.0);
+        gauge!("rollcall_alarms").set(4.0);
+    }
+
+    fn sorted_lines(text: &str) -> Vec<&str> {
+        let mut lines: Vec<&str> = text.lines().collect();
+        lines.sort_unstable();
+        lines
+    }
+
+    #[test]
+    fn readable_counters_render_the_same_text_as_the_plain_exporter() {
+        let plain = PrometheusBuilder::new().build_recorder();
+        let exporter = PrometheusBuilder::new().build_recorder();
+        let readable = CountersRecorder { counters: Arc::default(), exporter };
+        for accepted in [2, 4] {
+            with_local_recorder(&plain, record);
+            with_local_recorder(&readable, record);
+            let text = render(&readable.counters, &readable.exporter.handle());
+            assert!(text.contains(&format!("result=\"accepted\"}} {accepted}\n")), "{text}");
+            assert_eq!(sorted_lines(&text), sorted_lines(&plain.handle().render()));
+        }
+    }
 }

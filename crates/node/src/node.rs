@@ -127,8 +127,11 @@ impl Node {
             components: Arc::downgrade(&parts),
             mesh: OnceLock::new(),
         });
-        let alarm_sources =
-            AlarmSources { readiness: readiness.clone(), metrics: metrics.clone(), certificates: certificates.clone() };
+        let alarm_sources = AlarmSources {
+            readiness: readiness.clone(),
+            counters: metrics_text::counters(),
+            certificates: certificates.clone(),
+        };
         let files = open_files::budget(config.listeners.https.is_some());
         let gateway = GatewayConfig { files: files.clone(), ..settings::gateway(&config, certificates.clone()) };
         let probes = Probes { readiness: readiness.clone(), metrics, management: rollcall_management::API };

@@ -8,6 +8,7 @@
 pub mod access;
 pub mod alarms;
 pub mod backup;
+pub mod counters;
 pub mod disk;
 pub mod errors;
 pub mod membership;

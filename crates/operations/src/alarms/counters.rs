@@ -1,13 +1,12 @@
 //! Derives the alarms about limits and dropped messages from this node's own counters. The components count these
 //! anyway, so the message path pays nothing for the alarms.
 
+use crate::counters::{Metric, Sample};
 use rollcall_contracts::{Alarm, AlarmKind};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-const LIMIT_SERIES: &str = "rollcall_quota_limited_total{kind=\"";
-const DROP_SERIES: &str = "rollcall_messages_dropped_total{reason=\"queue_full\"}";
-const SHED_SERIES: &str = "rollcall_logins_shed_total{resource=\"";
+const WATCHED: [Metric; 3] = [Metric::ShedLogins, Metric::QueueFullDrops, Metric::LimitHits];
 /// These limits shape normal traffic and reject nothing.
 const HARMLESS_LIMITS: [&str; 2] = ["client_inflight", "keep_alive_max_s"];
 /// A limit raises its alarm once it has been hit for this long.
@@ -23,20 +22,23 @@ struct Streak {
 }
 
 #[derive(Default)]
+struct Series {
+    last: u64,
+    streak: Option<Streak>,
+}
+
+#[derive(Default)]
 pub(super) struct CounterWatch {
-    /// By series: its last value and its current streak.
-    series: BTreeMap<String, (u64, Option<Streak>)>,
+    /// By metric and label.
+    series: BTreeMap<(Metric, String), Series>,
 }
 
 impl CounterWatch {
-    /// Takes the metrics in the Prometheus text format, and returns the alarms that hold now.
-    pub(super) fn sample(&mut self, metrics: &str, now: Instant) -> Vec<Alarm> {
-        let watched = metrics
-            .lines()
-            .filter(|line| [LIMIT_SERIES, DROP_SERIES, SHED_SERIES].iter().any(|series| line.starts_with(series)));
-        for (series, value) in watched.filter_map(|line| line.rsplit_once(' ')) {
-            let (last, streak) = self.series.entry(series.to_owned()).or_default();
-            let value = value.parse().unwrap_or(*last);
+    /// Returns the alarms that hold now.
+    pub(super) fn sample(&mut self, samples: &[Sample], now: Instant) -> Vec<Alarm> {
+        for sample in samples.iter().filter(|sample| WATCHED.contains(&sample.metric)) {
+            let Series { last, streak } = self.series.entry((sample.metric, sample.label.clone())).or_default();
+            let value = sample.value;
             streak.take_if(|streak| now > streak.last_increase + QUIET_PERIOD);
             if value > *last {
                 let streak = streak.get_or_insert(Streak { began: now, last_increase: now, count: 0 });
@@ -44,13 +46,16 @@ impl CounterWatch {
             }
             *last = value;
         }
-        self.series.iter().filter_map(|(series, (_, streak))| alarm(series, streak.as_ref()?)).collect()
+        self.series
+            .iter()
+            .filter_map(|((metric, label), series)| alarm(*metric, label, series.streak.as_ref()?))
+            .collect()
     }
 }
 
-fn alarm(series: &str, Streak { began, last_increase, count }: &Streak) -> Option<Alarm> {
-    if let Some(resource) = series.strip_prefix(SHED_SERIES).and_then(|rest| rest.split('"').next()) {
-        let advice = match resource {
+fn alarm(metric: Metric, label: &str, Streak { began, last_increase, count }: &Streak) -> Option<Alarm> {
+    if metric == Metric::ShedLogins {
+        let advice = match label {
             "password_hashing" => {
                 "CPU for password hashes is short; known devices need none with auth.password_verifiers \
                  and a cluster.secret of at least 16 bytes"
@@ -59,31 +64,38 @@ fn alarm(series: &str, Streak { began, last_increase, count }: &Streak) -> Optio
         };
         return Some(Alarm::about(
             AlarmKind::Overloaded,
-            resource,
+            label,
             format!("{count} logins were rejected as busy: {advice}"),
         ));
     }
-    let Some(limit) = series.strip_prefix(LIMIT_SERIES).and_then(|rest| rest.split('"').next()) else {
+    if metric == Metric::QueueFullDrops {
         let message = format!(
             "full session queues have dropped {count} messages; see `$events/session_queue_full`, the log, or for persistent sessions `rollcall sessions list`"
         );
         return Some(Alarm::new(AlarmKind::QueueDropping, message));
-    };
+    }
     let duration = *last_increase - *began;
-    (duration >= LIMIT_DURATION && !HARMLESS_LIMITS.contains(&limit)).then(|| {
-        let message = format!("the limit on {limit} was hit {count} times in {} s", duration.as_secs());
-        Alarm::about(AlarmKind::LimitReached, limit, message)
+    (duration >= LIMIT_DURATION && !HARMLESS_LIMITS.contains(&label)).then(|| {
+        let message = format!("the limit on {label} was hit {count} times in {} s", duration.as_secs());
+        Alarm::about(AlarmKind::LimitReached, label, message)
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::counters::recorded;
+    use metrics::counter;
 
     #[test]
     fn shed_logins_raise_an_alarm_that_names_the_shortage() {
-        let text = format!("{SHED_SERIES}password_hashing\"}} 7\n{SHED_SERIES}authentication_service\"}} 0\n");
-        let [alarm] = &CounterWatch::default().sample(&text, Instant::now())[..] else { panic!("expected one alarm") };
+        let samples = recorded(|| {
+            counter!("rollcall_logins_shed_total", "resource" => "password_hashing").increment(7);
+            counter!("rollcall_logins_shed_total", "resource" => "authentication_service").increment(0);
+        });
+        let [alarm] = &CounterWatch::default().sample(&samples, Instant::now())[..] else {
+            panic!("expected one alarm")
+        };
         assert!(alarm.message.starts_with("7 logins were rejected as busy: CPU for password hashes"));
     }
 
@@ -91,10 +103,13 @@ mod tests {
     fn a_limit_needs_a_minute_a_drop_does_not_and_both_end_when_quiet() {
         let (mut watch, start) = (CounterWatch::default(), Instant::now());
         let mut sample = |second: u64, hits: u64, drops: u64| {
-            let text = format!(
-                "{LIMIT_SERIES}connections\"}} {hits}\n{LIMIT_SERIES}client_inflight\"}} {second}\n{DROP_SERIES} {drops}\n"
-            );
-            let alarms = watch.sample(&text, start + Duration::from_secs(second));
+            let samples = recorded(|| {
+                counter!("rollcall_quota_limited_total", "kind" => "connections").increment(hits);
+                counter!("rollcall_quota_limited_total", "kind" => "client_inflight").increment(second);
+                counter!("rollcall_messages_dropped_total", "reason" => "queue_full").increment(drops);
+                counter!("rollcall_messages_dropped_total", "reason" => "expired").increment(second);
+            });
+            let alarms = watch.sample(&samples, start + Duration::from_secs(second));
             alarms.into_iter().map(|alarm| alarm.message).collect::<Vec<_>>()
         };
         assert!(sample(0, 0, 0).is_empty() && sample(5, 1, 0).is_empty() && sample(30, 2, 0).is_empty());

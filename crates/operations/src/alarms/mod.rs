@@ -8,7 +8,7 @@ mod counters;
 mod files;
 mod queues;
 
-use crate::wall_clock::unix_ms;
+use crate::{counters::Counters, wall_clock::unix_ms};
 use async_trait::async_trait;
 use board::{AlarmBoard, Announcer};
 use bytes::Bytes;
@@ -18,7 +18,6 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_config::Config;
 use rollcall_contracts::{ActiveAlarm, Alarm, AlarmKind, Alarms, ClusterAlarms, LeaseGate as _};
-use rollcall_http_gateway::RenderMetrics;
 use rollcall_integration::{Integration, IntegrationAlarms};
 use rollcall_proto::Kind;
 use rollcall_serving::Member;
@@ -43,7 +42,7 @@ pub trait ReadinessAlarms: Send + Sync {
 /// The sources of alarms that exist before the node has joined its cluster.
 pub struct AlarmSources {
     pub readiness: Arc<dyn ReadinessAlarms>,
-    pub metrics: RenderMetrics,
+    pub counters: Arc<Counters>,
     pub certificates: Option<Arc<Certificates>>,
 }
 
@@ -51,7 +50,7 @@ pub struct AlarmMonitor {
     member: Arc<Member>,
     integration: Arc<Integration>,
     readiness: Arc<dyn ReadinessAlarms>,
-    metrics: RenderMetrics,
+    counters: Arc<Counters>,
     files: Arc<FileChecks>,
     /// The latest results of the slow checks.
     sampled: Mutex<Sampled>,
@@ -68,7 +67,7 @@ struct Sampled {
 
 impl AlarmMonitor {
     pub fn new(config: &Config, sources: AlarmSources, member: Arc<Member>, integration: Arc<Integration>) -> Self {
-        let AlarmSources { readiness, metrics, certificates } = sources;
+        let AlarmSources { readiness, counters, certificates } = sources;
         metrics::describe_gauge!(ALARMS, metrics::Unit::Count, "active alarms that this node has detected, by name");
         AlarmMonitor {
             files: Arc::new(FileChecks::new(config, certificates, Arc::clone(&member.replication))),
@@ -77,7 +76,7 @@ impl AlarmMonitor {
             member,
             integration,
             readiness,
-            metrics,
+            counters,
         }
     }
 
@@ -114,7 +113,7 @@ impl AlarmMonitor {
     async fn watch_counters(&self) {
         let mut watch = CounterWatch::default();
         loop {
-            let alarms = watch.sample(&(self.metrics)(), Instant::now());
+            let alarms = watch.sample(&self.counters.samples(), Instant::now());
             self.sampled.lock().counters = alarms;
             sleep(SLOW_CHECK_INTERVAL).await;
         }

@@ -4,7 +4,7 @@ mod history;
 mod reading;
 mod report;
 
-use crate::wall_clock::unix_ms;
+use crate::{counters::Counters, wall_clock::unix_ms};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use reading::Reading;
 use report::{Report, ReportRequest};
 use rollcall_contracts::{ClusterStatistics, Statistics, StatisticsQuery};
-use rollcall_http_gateway::RenderMetrics;
 use rollcall_proto::Kind;
 use rollcall_serving::Member;
 use rollcall_types::NodeId;
@@ -21,19 +20,16 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const PEER_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Requests share a reading of this age, so that many callers cannot keep a node busy rendering its metrics.
-const READING_AGE_MAX: Duration = Duration::from_millis(500);
 
 pub struct LoadSampler {
     member: Arc<Member>,
-    metrics: RenderMetrics,
+    counters: Arc<Counters>,
     history: Mutex<History>,
-    last_reading: Mutex<Option<(Instant, Reading)>>,
 }
 
 impl LoadSampler {
-    pub fn new(member: Arc<Member>, metrics: RenderMetrics) -> Self {
-        LoadSampler { member, metrics, history: Mutex::default(), last_reading: Mutex::default() }
+    pub fn new(member: Arc<Member>, counters: Arc<Counters>) -> Self {
+        LoadSampler { member, counters, history: Mutex::default() }
     }
 
     /// Adds a point to the history at each multiple of the interval, until the future is dropped.
@@ -49,15 +45,12 @@ impl LoadSampler {
     }
 
     fn read(&self) -> (Instant, Reading) {
-        let taken = (Instant::now(), Reading::parse(&(self.metrics)()));
-        *self.last_reading.lock() = Some(taken);
-        taken
+        (Instant::now(), Reading::sum(&self.counters.samples()))
     }
 
     /// Returns the current gauges, the rates of the last interval, and the requested points.
     fn report(&self, request: &ReportRequest) -> Report {
-        let last_reading = *self.last_reading.lock();
-        let (_, reading) = last_reading.filter(|(at, _)| at.elapsed() < READING_AGE_MAX).unwrap_or_else(|| self.read());
+        let (_, reading) = self.read();
         let history = self.history.lock();
         let (latest_ms, rates) = history.latest().unzip();
         Report {

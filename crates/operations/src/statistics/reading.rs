@@ -1,6 +1,7 @@
 //! Derives this node's load from its own metrics. The components count these anyway, so the message path pays nothing
 //! for the statistics.
 
+use crate::counters::{Metric, Sample};
 use rollcall_contracts::Load;
 use std::time::Duration;
 
@@ -20,28 +21,24 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// Takes the metrics in the Prometheus text format. Only the leader of an inbox group reports its metrics, so a sum
-    /// over all nodes counts no replica twice.
-    pub(super) fn parse(metrics: &str) -> Reading {
+    /// Only the leader of an inbox group reports its metrics, so a sum over all nodes counts no replica twice.
+    pub(super) fn sum(samples: &[Sample]) -> Reading {
         let mut reading = Reading::default();
-        for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {
-            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-            let total = match name {
-                "rollcall_sessions_online" => &mut reading.online,
-                "rollcall_inbox_sessions" => &mut reading.sessions,
-                "rollcall_subscriptions" => &mut reading.subscriptions,
-                "rollcall_inbox_messages" => &mut reading.queued_messages,
-                "rollcall_messages_received_total" => &mut reading.received,
-                "rollcall_messages_sent_total" => &mut reading.sent,
-                // A filtered message is one that its subscriber may not read, so nothing was lost.
-                "rollcall_messages_dropped_total" if !labels.contains("reason=\"filtered\"") => &mut reading.dropped,
-                "rollcall_connects_total" if labels.contains("result=\"accepted\"") => &mut reading.connects,
-                "rollcall_connects_total" => &mut reading.refused,
-                // The gateway counts each query in exactly one of these.
-                "rollcall_status_queries_total" | "rollcall_questions_total" => &mut reading.queries,
-                _ => continue,
+        for sample in samples {
+            let total = match sample.metric {
+                Metric::Online => &mut reading.online,
+                Metric::Sessions => &mut reading.sessions,
+                Metric::Subscriptions => &mut reading.subscriptions,
+                Metric::QueuedMessages => &mut reading.queued_messages,
+                Metric::Received => &mut reading.received,
+                Metric::Sent => &mut reading.sent,
+                Metric::QueueFullDrops | Metric::OtherDrops => &mut reading.dropped,
+                Metric::AcceptedConnects => &mut reading.connects,
+                Metric::RejectedConnects => &mut reading.refused,
+                Metric::Queries => &mut reading.queries,
+                Metric::ShedLogins | Metric::LimitHits => continue,
             };
-            *total = total.saturating_add(value.parse().unwrap_or(0));
+            *total = total.saturating_add(sample.value);
         }
         reading
     }
@@ -76,29 +73,35 @@ pub(super) fn rounded(rate: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::counters::recorded;
+    use metrics::{counter, gauge};
 
-    const METRICS: &str = r#"# HELP rollcall_sessions_online claims held by a connection of this node
-# TYPE rollcall_sessions_online gauge
-rollcall_sessions_online 7
-rollcall_inbox_sessions{group="inboxes-0"} 2
-rollcall_inbox_sessions{group="inboxes-1"} 3
-rollcall_inbox_messages{group="inboxes-0"} 5000
-rollcall_subscriptions 9
-rollcall_subscriptions_other 100
-rollcall_messages_received_total{qos="0"} 10
-rollcall_messages_received_total{qos="1"} 20
-rollcall_messages_sent_total{qos="1"} 60
-rollcall_messages_dropped_total{reason="queue_full"} 1
-rollcall_messages_dropped_total{reason="filtered"} 50
-rollcall_connects_total{result="accepted"} 6
-rollcall_connects_total{result="not_authorized"} 3
-rollcall_status_queries_total{code="200"} 8
-rollcall_questions_total{question="batch",code="200"} 4
-"#;
+    fn busy_node() -> Reading {
+        Reading::sum(&recorded(|| {
+            gauge!("rollcall_sessions_online").set(7.0);
+            gauge!("rollcall_inbox_sessions", "group" => "inboxes-0").set(2.0);
+            gauge!("rollcall_inbox_sessions", "group" => "inboxes-1").set(3.0);
+            gauge!("rollcall_inbox_messages", "group" => "inboxes-0").set(5000.0);
+            gauge!("rollcall_subscriptions").set(9.0);
+            gauge!("rollcall_subscriptions_other").set(100.0);
+            counter!("rollcall_messages_received_total", "qos" => "0").increment(10);
+            counter!("rollcall_messages_received_total", "qos" => "1").increment(20);
+            counter!("rollcall_messages_sent_total", "qos" => "1").increment(60);
+            counter!("rollcall_messages_dropped_total", "reason" => "queue_full").increment(1);
+            counter!("rollcall_messages_dropped_total", "reason" => "filtered").increment(50);
+            counter!("rollcall_connects_total", "result" => "accepted").increment(6);
+            counter!("rollcall_connects_total", "result" => "not_authorized").increment(3);
+            counter!("rollcall_status_queries_total", "code" => "200").increment(8);
+            counter!("rollcall_questions_total", "question" => "batch", "code" => "200").increment(4);
+        }))
+    }
 
     #[test]
     fn series_are_summed_and_counters_become_rates() {
-        let earlier = Reading::parse("rollcall_messages_received_total{qos=\"0\"} 3\nrollcall_sessions_online 99");
+        let earlier = Reading::sum(&recorded(|| {
+            counter!("rollcall_messages_received_total", "qos" => "0").increment(3);
+            gauge!("rollcall_sessions_online").set(99.0);
+        }));
         let expected = Load {
             online: 7,
             sessions: 5,
@@ -111,12 +114,14 @@ rollcall_questions_total{question="batch",code="200"} 4
             refused_per_second: 1.0,
             queries_per_second: 4.0,
         };
-        assert_eq!(Reading::parse(METRICS).load_since(&earlier, Duration::from_secs(3)), expected);
+        assert_eq!(busy_node().load_since(&earlier, Duration::from_secs(3)), expected);
     }
 
     #[test]
     fn no_value_is_negative_or_undefined() {
-        let reading = Reading::parse("rollcall_sessions_online -1");
-        assert_eq!(reading.load_since(&Reading::parse(METRICS), Duration::ZERO), Load::default());
+        let reading = Reading::sum(&recorded(|| {
+            gauge!("rollcall_sessions_online").set(-1.0);
+        }));
+        assert_eq!(reading.load_since(&busy_node(), Duration::ZERO), Load::default());
     }
 }

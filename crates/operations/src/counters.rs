@@ -1,0 +1,175 @@
+//! Stores the counters and gauges that alarms and statistics read.
+//!
+//! The handles of the `metrics` crate are write-only. [`CountersRecorder`] therefore backs these series with its own
+//! atomics, and the exporter receives their values only before a scrape. An update is a single atomic operation.
+
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Label, Metadata, Recorder, SharedString, Unit};
+use parking_lot::{Mutex, RwLock};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+/// What a series measures.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Metric {
+    Online,
+    Sessions,
+    Subscriptions,
+    QueuedMessages,
+    Received,
+    Sent,
+    AcceptedConnects,
+    RejectedConnects,
+    Queries,
+    /// Labelled with the resource that was short.
+    ShedLogins,
+    QueueFullDrops,
+    OtherDrops,
+    /// Labelled with the name of the limit.
+    LimitHits,
+}
+
+impl Metric {
+    fn of_counter(key: &Key) -> Option<Metric> {
+        let has = |name: &str, value: &str| key.labels().any(|label| label.key() == name && label.value() == value);
+        match key.name() {
+            "rollcall_messages_received_total" => Some(Metric::Received),
+            "rollcall_messages_sent_total" => Some(Metric::Sent),
+            "rollcall_messages_dropped_total" if has("reason", "queue_full") => Some(Metric::QueueFullDrops),
+            // A filtered message is one that its subscriber may not read, so nothing was lost.
+            "rollcall_messages_dropped_total" if !has("reason", "filtered") => Some(Metric::OtherDrops),
+            "rollcall_connects_total" if has("result", "accepted") => Some(Metric::AcceptedConnects),
+            "rollcall_connects_total" => Some(Metric::RejectedConnects),
+            // The gateway counts each query in exactly one of these.
+            "rollcall_status_queries_total" | "rollcall_questions_total" => Some(Metric::Queries),
+            "rollcall_logins_shed_total" => Some(Metric::ShedLogins),
+            "rollcall_quota_limited_total" => Some(Metric::LimitHits),
+            _ => None,
+        }
+    }
+
+    fn of_gauge(key: &Key) -> Option<Metric> {
+        match key.name() {
+            "rollcall_sessions_online" => Some(Metric::Online),
+            "rollcall_inbox_sessions" => Some(Metric::Sessions),
+            "rollcall_subscriptions" => Some(Metric::Subscriptions),
+            "rollcall_inbox_messages" => Some(Metric::QueuedMessages),
+            _ => None,
+        }
+    }
+}
+
+/// The value of one series at one moment.
+pub(crate) struct Sample {
+    pub(crate) metric: Metric,
+    /// The value of the first label, or empty.
+    pub(crate) label: String,
+    pub(crate) value: u64,
+}
+
+enum ExporterHandle {
+    Counter(Counter),
+    Gauge(Gauge),
+}
+
+struct Series {
+    metric: Metric,
+    /// A count, or the bits of a gauge's `f64`.
+    value: Arc<AtomicU64>,
+    exporter: ExporterHandle,
+}
+
+/// The readable counters and gauges of a process.
+#[derive(Default)]
+pub struct Counters {
+    series: RwLock<HashMap<Key, Series>>,
+    /// Keeps a concurrent scrape from overwriting a gauge with an older value.
+    export_lock: Mutex<()>,
+}
+
+impl Counters {
+    /// Copies the current values to the exporter. Call this before rendering the metrics.
+    pub fn export(&self) {
+        let _exporting = self.export_lock.lock();
+        for series in self.series.read().values() {
+            let value = series.value.load(Ordering::Acquire);
+            match &series.exporter {
+                ExporterHandle::Counter(counter) => counter.absolute(value),
+                ExporterHandle::Gauge(gauge) => gauge.set(f64::from_bits(value)),
+            }
+        }
+    }
+
+    /// Returns the current value of each series. A negative gauge reads as 0.
+    pub(crate) fn samples(&self) -> Vec<Sample> {
+        let mut samples = Vec::new();
+        for (key, series) in self.series.read().iter() {
+            let stored = series.value.load(Ordering::Acquire);
+            let value = match series.exporter {
+                ExporterHandle::Counter(_) => stored,
+                ExporterHandle::Gauge(_) => f64::from_bits(stored) as u64,
+            };
+            let label = key.labels().next().map_or("", Label::value).to_owned();
+            samples.push(Sample { metric: series.metric, label, value });
+        }
+        samples
+    }
+
+    fn register(&self, key: &Key, metric: Metric, exporter: impl FnOnce() -> ExporterHandle) -> Arc<AtomicU64> {
+        if let Some(series) = self.series.read().get(key) {
+            return Arc::clone(&series.value);
+        }
+        let mut all = self.series.write();
+        let series =
+            all.entry(key.clone()).or_insert_with(|| Series { metric, value: Arc::default(), exporter: exporter() });
+        Arc::clone(&series.value)
+    }
+}
+
+/// Records the series that alarms and statistics read in `counters`, and all others in `exporter`.
+pub struct CountersRecorder<R> {
+    pub counters: Arc<Counters>,
+    pub exporter: R,
+}
+
+impl<R: Recorder> Recorder for CountersRecorder<R> {
+    fn describe_counter(&self, name: KeyName, unit: Option<Unit>, description: SharedString) {
+        self.exporter.describe_counter(name, unit, description);
+    }
+
+    fn describe_gauge(&self, name: KeyName, unit: Option<Unit>, description: SharedString) {
+        self.exporter.describe_gauge(name, unit, description);
+    }
+
+    fn describe_histogram(&self, name: KeyName, unit: Option<Unit>, description: SharedString) {
+        self.exporter.describe_histogram(name, unit, description);
+    }
+
+    fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
+        let exported = || self.exporter.register_counter(key, metadata);
+        let Some(metric) = Metric::of_counter(key) else { return exported() };
+        Counter::from_arc(self.counters.register(key, metric, || ExporterHandle::Counter(exported())))
+    }
+
+    fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
+        let exported = || self.exporter.register_gauge(key, metadata);
+        let Some(metric) = Metric::of_gauge(key) else { return exported() };
+        Gauge::from_arc(self.counters.register(key, metric, || ExporterHandle::Gauge(exported())))
+    }
+
+    fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
+        self.exporter.register_histogram(key, metadata)
+    }
+}
+
+/// Returns the samples of the metrics that `record` updates.
+#[cfg(test)]
+pub(crate) fn recorded(record: impl FnOnce()) -> Vec<Sample> {
+    let recorder = CountersRecorder { counters: Arc::default(), exporter: metrics::NoopRecorder };
+    metrics::with_local_recorder(&recorder, record);
+    recorder.counters.samples()
+}
