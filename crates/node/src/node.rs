@@ -135,7 +135,8 @@ impl Node {
         let files = open_files::budget(config.listeners.https.is_some());
         let gateway = GatewayConfig { files: files.clone(), ..settings::gateway(&config, certificates.clone()) };
         let probes = Probes { readiness: readiness.clone(), metrics, management: rollcall_management::API };
-        let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))?;
+        let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))
+            .map_err(|error| StartError::Gateway(error.to_string()))?;
         let (advertised_hello, calls) =
             (Arc::new(AdvertisedHello::default()), Arc::new(PeerCallDispatcher(Arc::clone(&parts))));
         let mut mesh = settings::mesh(&config)?;

@@ -20,7 +20,7 @@ pub enum StartError {
     Group(#[from] rollcall_raft::GroupError),
     /// The HTTP listeners cannot start.
     #[error("{0}")]
-    Gateway(#[from] rollcall_http_gateway::GatewayError),
+    Gateway(String),
     /// The listeners' certificates cannot be loaded.
     #[error("listeners.tls: {0}")]
     Certificates(#[from] rollcall_tls::LoadError),
