@@ -1,5 +1,7 @@
 //! Suggests the most similar known name for a misspelled one.
 
+use strsim::osa_distance;
+
 /// Minimum length for a string to count as a whole word of a name.
 const WORD_BYTES_MIN: usize = 3;
 
@@ -8,7 +10,7 @@ const WORD_BYTES_MIN: usize = 3;
 pub(crate) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        let distance = if is_truncation_of(given, candidate) { 1 } else { edit_distance(given, candidate) };
+        let distance = if is_truncation_of(given, candidate) { 1 } else { osa_distance(given, candidate) };
         if best.is_none_or(|(smallest, _)| distance < smallest) {
             best = Some((distance, candidate));
         }
@@ -30,31 +32,9 @@ fn is_truncation_of(given: &str, candidate: &str) -> bool {
         && (candidate.strip_prefix(given).is_some_and(more) || candidate.strip_suffix(given).is_some_and(more))
 }
 
-/// Counts the insertions, deletions, substitutions and adjacent transpositions that turn `from` into `to`.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let from: Vec<char> = from.chars().collect();
-    let to: Vec<char> = to.chars().collect();
-    let mut before_last: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=to.len()).collect();
-    for (i, a) in from.iter().enumerate() {
-        let mut row = Vec::with_capacity(to.len() + 1);
-        row.push(i + 1);
-        for (j, b) in to.iter().enumerate() {
-            let replaced = last[j] + usize::from(a != b);
-            let mut smallest = replaced.min(last[j + 1] + 1).min(row[j] + 1);
-            if i > 0 && j > 0 && *a == to[j - 1] && from[i - 1] == *b {
-                smallest = smallest.min(before_last[j - 1] + 1);
-            }
-            row.push(smallest);
-        }
-        before_last = std::mem::replace(&mut last, row);
-    }
-    last[to.len()]
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{edit_distance, nearest};
+    use super::{nearest, osa_distance};
 
     #[test]
     fn a_swap_an_insertion_and_a_replacement_cost_one_each() {
@@ -66,8 +46,8 @@ mod tests {
             ("leases", "lease", 1),
             ("lxase", "lease", 1),
         ] {
-            assert_eq!(edit_distance(from, to), expected, "{from} {to}");
-            assert_eq!(edit_distance(to, from), expected, "{to} {from}");
+            assert_eq!(osa_distance(from, to), expected, "{from} {to}");
+            assert_eq!(osa_distance(to, from), expected, "{to} {from}");
         }
     }
 
