@@ -24,11 +24,5 @@ mod settings;
 pub use check::check;
 pub use node::{Node, ShutdownOutcome};
 pub use readiness::{LogHooks, ProcessHealthCheck};
-/// Authenticates a management API call with the cluster secret.
-pub use rollcall_admission::prove_secret;
-/// The backup file format, for tools that read a backup.
-pub use rollcall_backup as backup_file;
 pub use rollcall_contracts::LogLevel;
-/// The limits of device identities, for checking a file before it is imported.
-pub use rollcall_identities as identities;
 pub use rollcall_operations::errors::StartError;
