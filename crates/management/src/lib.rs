@@ -34,7 +34,6 @@ mod reference_test;
 mod refusals;
 mod resources;
 mod router;
-mod schemas;
 mod statistics;
 mod tdmq;
 

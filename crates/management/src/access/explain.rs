@@ -12,10 +12,7 @@ use rollcall_cluster::{AclClaim, Action, CredentialRules, Role};
 use rollcall_contracts::{Account, AccountOrigin, PermissionRequest, Role as AccountRole};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_types::{QoS, check_topic_filter, check_topic_name};
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    sync::Arc,
-};
+use std::{net::Ipv4Addr, sync::Arc};
 
 const BODY_ERROR: &str = "the body must be {\"action\":\"connect|pub|sub\",\"topic\":…,\"client_id\":…,\"username\":…,\"role\":…,\"ip\":…,\"qos\":0,\"retain\":false,\"superuser\":false,\"certificate\":{\"common_name\":…},\"acl\":[…]}; pub and sub require topic and client_id";
 
