@@ -19,12 +19,16 @@ pub mod data_plane;
 mod error;
 pub mod error_response;
 pub mod events;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
+mod fuzz;
 mod gateway;
 pub mod in_runtime;
 mod metrics;
 pub mod permits;
 pub mod request;
 pub mod response;
+pub mod route;
 mod server;
 
 pub use admin::{ManagementApi, Probes};

@@ -1,7 +1,7 @@
 //! The gateway's metrics. Each worker fetches its handles once, so the recorder must be installed before the workers
 //! start.
 
-use crate::{data_plane::route::Route, error_response::Problem};
+use crate::{error_response::Problem, route::Route};
 use actix_http::StatusCode;
 use metrics::{
     Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,

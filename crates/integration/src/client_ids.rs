@@ -3,7 +3,7 @@
 //! A later source gets another id, because its messages would be lost while it waits. A sink waits, because its records
 //! are safe in the spool, and an MQTT 3.1.1 broker may silently discard what an unexpected id publishes.
 
-use crate::{leader::GroupLeader, supervisor::CHECK_INTERVAL};
+use crate::{leader::GroupLeader, shared::CHECK_INTERVAL};
 use rollcall_cluster::ResourceKey;
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Health, SOURCE_STATE_FORMAT, SourceSession, SpoolId};

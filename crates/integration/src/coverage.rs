@@ -1,6 +1,6 @@
 //! Stores when the connection history of one inbox group is being recorded, so that queries can tell the gaps.
 
-use crate::{leader::GroupLeader, supervisor::CHECK_INTERVAL, unix_ms};
+use crate::{leader::GroupLeader, shared::CHECK_INTERVAL, unix_ms};
 use rollcall_inbox::{COVERAGE_FORMAT, COVERAGE_HEARTBEAT_MS, CoverageChange, SpoolChange, SpoolId};
 use tokio::time::sleep;
 

@@ -1,6 +1,6 @@
 //! Tells this node's exporter which keys fill a sink's spool while the sink still delivers others.
 
-use crate::{Integration, admin::GroupSpools, supervisor::CHECK_INTERVAL};
+use crate::{Integration, group_spools::GroupSpools, shared::CHECK_INTERVAL};
 use futures_util::future::join_all;
 use rollcall_broker::{SinkKey, SinkProgress};
 use rollcall_inbox::{Health, SpoolId};

@@ -1,7 +1,7 @@
 //! Keeps one task running for each sink, source and feed of an inbox group, and restarts it when its settings change.
 
 use crate::{
-    client_ids, feeds, leader::GroupLeader, maintenance, sink, source, source_state, supervisor::CHECK_INTERVAL,
+    client_ids, feeds, leader::GroupLeader, maintenance, shared::CHECK_INTERVAL, sink_task, source, source_state,
 };
 use rollcall_resources::integration::{CompiledSink, CompiledSource};
 use rollcall_types::{InboxGroup, PartitionId};
@@ -55,7 +55,7 @@ pub(crate) async fn run(leader: GroupLeader) {
             let wanted = BTreeMap::clone(&node.sinks.load());
             sinks
                 .reconcile(wanted, |name: Arc<str>, sink: Arc<CompiledSink>, is_changed| {
-                    let task = sink::run(leader.clone(), name.clone(), sink.clone(), is_changed);
+                    let task = sink_task::run(leader.clone(), name.clone(), sink.clone(), is_changed);
                     client_ids::guard_sink(leader.clone(), name, sink, task)
                 })
                 .await;

@@ -1,18 +1,35 @@
 //! Access to the spools of one inbox group, during one term in which this node leads it.
 
-use crate::{Integration, bridge::SourceClients};
-use rollcall_connectors::Context;
+use crate::Integration;
+use rollcall_connectors::{
+    Context,
+    mqtt::{Client, FilterHistory},
+};
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Health, InboxMaintenance, Outcome, Query, Spool, SpoolChange, SpoolId, Spools};
 use rollcall_raft::{AppliedPosition, HostedInboxes, SpoolPage, SpoolRead, read_spool};
 use rollcall_types::{EncodedRecord, InboxGroup, LogIndex};
-use std::{future::pending, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    io,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
 use tokio::{sync::watch, time::sleep};
 
 /// The delay before a request to the group is repeated.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The maximum length of an error that is stored in the group.
 const ERROR_BYTES_MAX: usize = 1_024;
+
+/// The clients of a group's MQTT sources, by name.
+#[derive(Default)]
+pub(crate) struct SourceClients {
+    /// A client lives as long as the source or a sink uses it.
+    pub(crate) clients: Mutex<BTreeMap<Arc<str>, Weak<Client>>>,
+    pub(crate) histories: Mutex<BTreeMap<Arc<str>, FilterHistory>>,
+}
 
 #[derive(Clone)]
 pub(crate) struct GroupLeader {

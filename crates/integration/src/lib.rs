@@ -13,25 +13,32 @@ mod backoff;
 mod bridge;
 mod client_ids;
 mod clock;
+mod compaction_mark;
 mod coverage;
 mod failing_keys;
 mod feed_records;
 mod feeds;
 mod group;
+mod group_spools;
 mod leader;
 mod maintenance;
 mod metrics;
 mod resync;
+mod retried_records;
+mod shared;
 mod sink;
+mod sink_task;
 mod source;
+mod source_limits;
 mod source_state;
 mod supervisor;
 
 pub use alarms::IntegrationAlarms;
 pub use clock::Clock;
+pub use shared::{CatchUp, Integration, IntegrationConfig};
 pub use sink::{Connectors, SinkLog, Straggler, deliver};
-pub use source::{Dispatched, SourceHost, SourceLimits, consume};
-pub use supervisor::{CatchUp, Integration, IntegrationConfig};
+pub use source::{Dispatched, SourceHost, consume};
+pub use source_limits::SourceLimits;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
 //! Trims the histories of one inbox group, and removes what deleted settings have left in it.
 
-use crate::{leader::GroupLeader, supervisor::CHECK_INTERVAL, unix_ms};
+use crate::{leader::GroupLeader, shared::CHECK_INTERVAL, unix_ms};
 use rollcall_cluster::ResourceKey;
 use rollcall_inbox::{SpoolChange, SpoolId};
 use rollcall_resources::{HistoryKind, ResourceKind as _, SinkKind, SourceKind};

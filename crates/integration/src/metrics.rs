@@ -1,6 +1,6 @@
 //! The metrics of sinks and sources. Only a group's leader reports its gauges, so a sum over all nodes counts it once.
 
-use crate::{leader::GroupLeader, sink::compaction_mark, unix_ms};
+use crate::{compaction_mark, leader::GroupLeader, unix_ms};
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use rollcall_inbox::{Health, SinkSpools, Spool, SpoolId};
 use rollcall_resources::integration::decode_record;

@@ -1,12 +1,13 @@
 //! Stores what the next leader must know about a source: whether it has started, and its MQTT session and filters.
 
-use crate::{bridge::filter_history, client_ids, leader::GroupLeader};
+use crate::{client_ids, leader::GroupLeader};
 use async_trait::async_trait;
+use rollcall_connectors::mqtt::FilterHistory;
 use rollcall_inbox::{Health, SOURCE_STATE_FORMAT, SourceState, SpoolChange, SpoolId};
 use rollcall_resources::integration::{
     ConnectorError, Source, SourceOptions, SourceRecord, SourceReport, SourceTarget,
 };
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 /// A source from before format 8 has no stored state, and only its status shows whether it has started.
 fn has_started(leader: &GroupLeader, name: &Arc<str>) -> bool {
@@ -14,6 +15,18 @@ fn has_started(leader: &GroupLeader, name: &Arc<str>) -> bool {
         let spool = leader.spool(&SpoolId::Source(name.clone()));
         spool.health == Health::Connected || spool.moved + spool.dropped > 0
     })
+}
+
+pub(crate) fn filter_history(leader: &GroupLeader, name: Arc<str>) -> FilterHistory {
+    let mut histories = leader.source_clients.histories.lock().unwrap_or_else(PoisonError::into_inner);
+    let sources = leader.node.sources.load();
+    histories.retain(|known, _| sources.contains_key(known));
+    let restore = |name: &Arc<str>| {
+        let history = FilterHistory::default();
+        history.remember(&leader.inspect(|spools| spools.source_state(name).cloned()).unwrap_or_default().filters);
+        history
+    };
+    histories.entry(name).or_insert_with_key(restore).clone()
 }
 
 /// Stores the state if it has changed, and returns it.

@@ -1,19 +1,20 @@
 //! Starts and stops the work for each inbox group as this node gains and loses its leadership.
 
-use crate::{failing_keys, group, leader::GroupLeader, source::SourceLimits};
-use async_trait::async_trait;
+use crate::{
+    failing_keys, group,
+    leader::GroupLeader,
+    shared::{CHECK_INTERVAL, CatchUp, Integration, IntegrationConfig},
+};
 use rollcall_broker::Broker;
 use rollcall_raft::Replication;
-use rollcall_resources::{CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind};
+use rollcall_resources::ResourceCatalog;
 use rollcall_types::{FeedPosition, InboxGroup, PartitionId};
 use std::{
     collections::BTreeMap,
     io,
     num::NonZeroUsize,
-    path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     thread::available_parallelism,
-    time::Duration,
 };
 use tokio::{
     runtime::{Builder, Runtime},
@@ -22,38 +23,9 @@ use tokio::{
     time::sleep,
 };
 
-/// How often leaderships, settings and the sizes of the spools are checked.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const THREADS_MAX: usize = 4;
 /// The limit for concurrent connection tests. Each may start a thread.
 const CONNECTION_TESTS_MAX: usize = 4;
-
-#[derive(Clone, Debug)]
-pub struct IntegrationConfig {
-    pub cluster_id: Arc<str>,
-    pub secrets_dir: PathBuf,
-    pub source_limits: SourceLimits,
-}
-
-#[async_trait]
-pub trait CatchUp: Send + Sync + 'static {
-    /// Returns true once the cluster state and the catalog include every change that was committed before this call.
-    async fn include_committed(&self) -> bool;
-}
-
-pub struct Integration {
-    pub(crate) config: IntegrationConfig,
-    pub(crate) replication: Arc<Replication>,
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) catch_up: Arc<dyn CatchUp>,
-    pub(crate) sinks: CompiledResource<SinkKind>,
-    pub(crate) sources: CompiledResource<SourceKind>,
-    pub(crate) history: CompiledResource<HistoryKind>,
-    pub(crate) rules: CompiledResource<RuleKind>,
-    pub(crate) connection_tests: Semaphore,
-    /// For each partition, the end of its feed shortly before it had anything to export.
-    feed_starts: Mutex<BTreeMap<PartitionId, FeedPosition>>,
-}
 
 /// Stops its threads without waiting for them, which an async task must not do.
 struct Threads(Option<Runtime>);
@@ -160,10 +132,6 @@ impl Integration {
         !self.sinks.load().is_empty() || !self.sources.load().is_empty() || self.history.load().is_some()
     }
 
-    pub(crate) fn exports_feeds(&self) -> bool {
-        !self.rules.load().is_empty() || self.history.load().is_some()
-    }
-
     /// Keeps positions from the last two checks without a rule, so that the first rule misses no event that follows it.
     fn sample_feeds(&self, sampled: &mut BTreeMap<PartitionId, FeedPosition>) {
         let (mut starts, is_exporting) =
@@ -175,10 +143,5 @@ impl Integration {
                 starts.insert(partition, previous.unwrap_or(end));
             }
         }
-    }
-
-    /// Returns where to start exporting a feed for which no offset is stored.
-    pub(crate) fn feed_start(&self, partition: PartitionId) -> Option<FeedPosition> {
-        self.feed_starts.lock().unwrap_or_else(PoisonError::into_inner).get(&partition).copied()
     }
 }

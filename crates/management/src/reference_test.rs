@@ -2,7 +2,7 @@
 //! status.
 
 use crate::router::routes;
-use rollcall_http_gateway::data_plane::route::{ROUTES, Route};
+use rollcall_http_gateway::route::{ROUTES, Route};
 use std::{collections::BTreeSet, fs, path::Path};
 
 /// Words in code letters that stand beside codes in the tables and are none.

@@ -15,6 +15,7 @@ pub mod numbers;
 pub mod page;
 pub mod proxy;
 pub mod run;
+mod socket;
 pub mod statement;
 pub mod statements;
 pub mod websocket;

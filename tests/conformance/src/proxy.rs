@@ -1,10 +1,11 @@
 //! A broken broker: a node behind a relay that spoils exactly one behaviour.
 
 use crate::breakage::{Breakage, Fate, Spoiler};
+use crate::socket::read_more;
 use crate::websocket;
 use crate::world::Place;
 use rollcall_client::mqtt::{Packet, Version, kind, read_variable};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -142,16 +143,5 @@ fn to_client(mut broker: TcpStream, mut client: TcpStream, link: &Link) {
     }
     if !matches!(link.breakage, Breakage::NeverCloses | Breakage::Accepts) {
         drop(client.shutdown(Shutdown::Both));
-    }
-}
-
-pub(crate) fn read_more(from: &mut TcpStream, unread: &mut Vec<u8>) -> bool {
-    let mut bytes = [0; 4_096];
-    match from.read(&mut bytes) {
-        Ok(count @ 1..) => {
-            unread.extend(&bytes[..count]);
-            true
-        }
-        _ => false,
     }
 }

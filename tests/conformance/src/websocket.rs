@@ -1,7 +1,7 @@
 //! Between a client and a broker that is broken towards WebSockets: frames are looked at on the way.
 
 use crate::breakage::Breakage;
-use crate::proxy::read_more;
+use crate::socket::read_more;
 use rollcall_client::mqtt::Packet;
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};

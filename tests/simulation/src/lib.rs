@@ -11,6 +11,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "in a harness, a failure is the failure of the test")]
 
 mod cluster;
+pub mod history;
 mod judge;
 mod raft;
 mod world;
@@ -21,7 +22,7 @@ pub use cluster::{
     run::{Outcome, rolling_restart, run, scale_in, upgrade},
 };
 pub use judge::facts::Figures;
-pub use raft::{check, history};
+pub use raft::check;
 pub use world::{
     Pending, Setting, WITHIN, World, chance,
     disk::Faults,

@@ -2,11 +2,11 @@
 
 pub(crate) mod batch;
 pub(crate) mod clients;
+pub(crate) mod events;
 pub(crate) mod keep_alive;
 pub mod presence;
 pub mod publish;
 pub mod publish_parameters;
-pub mod route;
 pub(crate) mod status;
 pub(crate) mod status_batcher;
 pub(crate) mod wait;

@@ -1,11 +1,12 @@
 //! `GET /clients/{client-id}/presence`: returns the presence details of one client.
 
 use crate::{
-    data_plane::{route::presence_segment, worker::Worker},
+    data_plane::worker::Worker,
     error_response::Problem,
     in_runtime::InRuntime,
     request::{body, client_id_path::decode_segment},
     response::json,
+    route::presence_segment,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;

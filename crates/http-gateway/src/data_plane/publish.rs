@@ -2,7 +2,7 @@
 
 use crate::{
     config::PublishLimits,
-    data_plane::{publish_parameters::PublishParameters, route::topic_segment, worker::Worker},
+    data_plane::{publish_parameters::PublishParameters, worker::Worker},
     error_response::Problem,
     in_runtime::InRuntime,
     metrics::LIMITED_TOTAL,
@@ -13,6 +13,7 @@ use crate::{
         connection_number::default_client_id,
     },
     response::uncached_response,
+    route::topic_segment,
 };
 use actix_http::{
     Request, Response, StatusCode,

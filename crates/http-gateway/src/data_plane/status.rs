@@ -2,13 +2,13 @@
 
 use crate::{
     data_plane::{
-        route::status_segment,
         wait::{LongPoll, parse_long_poll},
         worker::Worker,
     },
     error_response::Problem,
     in_runtime::InRuntime,
     request::{authentication, body, client_id_path::decode_segment, parameters::query_client_id},
+    route::status_segment,
 };
 use actix_http::{
     Request, Response, StatusCode,

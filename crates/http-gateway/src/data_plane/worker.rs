@@ -7,10 +7,7 @@
 use crate::{
     body::Body,
     config::{Dependencies, GatewayConfig, PublishLimits},
-    data_plane::{
-        route::{Route, STATUS_METHODS},
-        status_batcher::StatusBatcher,
-    },
+    data_plane::status_batcher::StatusBatcher,
     error_response::{Problem, options},
     events::{
         access::{check_presence_access, may_read_all},
@@ -26,6 +23,7 @@ use crate::{
         parameters::query_client_id,
         proxies::apply_forwarded_for,
     },
+    route::{Route, STATUS_METHODS},
 };
 use actix_http::{ConnectionType, Method, Request, Response};
 use actix_web::dev::{Service, ServiceFactory};

@@ -6,10 +6,7 @@
 
 mod management;
 
-use crate::{
-    data_plane::route::Route,
-    request::{client_id_path::BadClientId, parameters::BadParameter},
-};
+use crate::route::Route;
 use actix_http::{
     Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE},
@@ -405,36 +402,5 @@ impl From<KeepAliveError> for Problem {
             KeepAliveError::LookupFailed(error) => Problem::from(error),
             KeepAliveError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),
         }
-    }
-}
-
-impl From<BadClientId> for Problem {
-    fn from(error: BadClientId) -> Self {
-        let detail = match error {
-            BadClientId::Empty => "the client id is empty",
-            BadClientId::BadEscape => {
-                "the client id has an invalid percent-escape: % must be followed by two hexadecimal digits"
-            }
-            BadClientId::NotUtf8 => "the client id is not valid UTF-8",
-            BadClientId::Null => "the client id contains U+0000",
-            BadClientId::TooLong => "the client id is too long",
-        };
-        Problem::new(StatusCode::BAD_REQUEST, "bad_client_id", detail)
-    }
-}
-
-impl From<BadParameter> for Problem {
-    fn from(error: BadParameter) -> Self {
-        let detail = match error {
-            BadParameter::ClientId(_) => "query parameter client_id is not a valid client id",
-            BadParameter::Repeated("client_id") => "query parameter client_id has several different values",
-            BadParameter::Repeated(_) => "a query parameter has several different values",
-            BadParameter::Invalid(sentence) => sentence,
-            BadParameter::Unknown => {
-                "unknown query parameter; GET /clients accepts client_id, prefix, node, username, online, \
-                 since, limit and cursor"
-            }
-        };
-        Problem::new(StatusCode::BAD_REQUEST, "bad_parameter", detail)
     }
 }

@@ -3,6 +3,8 @@
 //! A client id may contain `/`, `%`, `+`, `..` or `a%2F%2Fb`. The path must therefore not be normalised before this
 //! code sees it, and must not be decoded again afterwards.
 
+use crate::error_response::Problem;
+use actix_http::StatusCode;
 use rollcall_types::{ClientId, ClientIdError};
 use std::borrow::Cow;
 
@@ -71,5 +73,20 @@ fn hex_digit(byte: u8) -> Option<u8> {
         b'a'..=b'f' => Some(byte - b'a' + 10),
         b'A'..=b'F' => Some(byte - b'A' + 10),
         _ => None,
+    }
+}
+
+impl From<BadClientId> for Problem {
+    fn from(error: BadClientId) -> Self {
+        let detail = match error {
+            BadClientId::Empty => "the client id is empty",
+            BadClientId::BadEscape => {
+                "the client id has an invalid percent-escape: % must be followed by two hexadecimal digits"
+            }
+            BadClientId::NotUtf8 => "the client id is not valid UTF-8",
+            BadClientId::Null => "the client id contains U+0000",
+            BadClientId::TooLong => "the client id is too long",
+        };
+        Problem::new(StatusCode::BAD_REQUEST, "bad_client_id", detail)
     }
 }

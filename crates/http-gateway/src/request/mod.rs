@@ -6,8 +6,5 @@ pub(crate) mod client_certificate;
 pub mod client_id_path;
 pub(crate) mod connection_number;
 pub(crate) mod cursor;
-#[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
-mod fuzz;
 pub mod parameters;
 pub(crate) mod proxies;

@@ -1,7 +1,9 @@
 //! Parses form-encoded query strings, in which `+` is a space. A repeated parameter must have the same value each time,
 //! so that the result does not depend on which occurrence a parser reads.
 
+use crate::error_response::Problem;
 use crate::request::client_id_path::{BadClientId, parse_client_id, percent_decoded};
+use actix_http::StatusCode;
 use rollcall_types::ClientId;
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -101,6 +103,22 @@ pub fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<C
     let parameters = Parameters::parse(query, &["client_id"], false)?;
     let text = parameters.get("client_id");
     text.map(|text| parse_client_id(text, bytes_max).map_err(BadParameter::ClientId)).transpose()
+}
+
+impl From<BadParameter> for Problem {
+    fn from(error: BadParameter) -> Self {
+        let detail = match error {
+            BadParameter::ClientId(_) => "query parameter client_id is not a valid client id",
+            BadParameter::Repeated("client_id") => "query parameter client_id has several different values",
+            BadParameter::Repeated(_) => "a query parameter has several different values",
+            BadParameter::Invalid(sentence) => sentence,
+            BadParameter::Unknown => {
+                "unknown query parameter; GET /clients accepts client_id, prefix, node, username, online, \
+                 since, limit and cursor"
+            }
+        };
+        Problem::new(StatusCode::BAD_REQUEST, "bad_parameter", detail)
+    }
 }
 
 #[cfg(test)]

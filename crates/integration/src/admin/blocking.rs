@@ -1,7 +1,6 @@
 //! Lists the records that block a sink, and moves one of them to the dead letters.
 
-use super::GroupSpools;
-use crate::{Integration, leader::RETRY_DELAY, metrics, sink::compaction_mark, unix_ms};
+use crate::{Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, unix_ms};
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Advance, Deferred, Health, InboxMaintenance, Outcome, SinkSpools, Spool, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};

@@ -1,7 +1,7 @@
 //! Lists, retries and deletes the dead letters of a sink or source.
 
-use super::{GroupSpools, retried_records, scan};
-use crate::{Integration, resync, source::group_of};
+use super::scan;
+use crate::{Integration, group_spools::GroupSpools, resync, retried_records, source::group_of};
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Advance, InboxMaintenance, Outcome, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};

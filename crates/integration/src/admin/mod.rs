@@ -4,18 +4,14 @@ mod blocking;
 mod connection_test;
 mod dead_letters;
 mod history;
-pub(crate) mod retried_records;
 mod rule_counts;
 mod scan;
 pub(crate) mod status;
 mod time_online;
 
-use crate::{Integration, leader::RETRY_DELAY, sink::compaction_mark, source};
+use crate::{Integration, group_spools::GroupSpools, leader::RETRY_DELAY, source};
 use async_trait::async_trait;
-use futures_util::future::try_join_all;
-use rollcall_contracts::InboxLog as _;
-use rollcall_inbox::{InboxQueryResponse, Query, Spool, SpoolId};
-use rollcall_raft::SpoolRead;
+use rollcall_inbox::SpoolId;
 use rollcall_resources::{
     HistoryKind, ResourceKind as _, SinkKind, SourceKind,
     integration::{
@@ -24,54 +20,11 @@ use rollcall_resources::{
         SourceStatus,
     },
 };
-use rollcall_types::{ClientId, InboxGroup, LogIndex, Record};
-use std::{collections::BTreeMap, time::Duration};
+use rollcall_types::{ClientId, Record};
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The spools of one group, as a linearizable query saw them.
-pub(crate) struct GroupSpools {
-    pub(crate) group: InboxGroup,
-    index: LogIndex,
-    spools: BTreeMap<SpoolId, Spool>,
-}
-
-impl GroupSpools {
-    pub(crate) async fn of(node: &Integration, group: InboxGroup) -> Result<Self, IntegrationError> {
-        match node.replication.inboxes().query(group, Query::Spools).await {
-            Ok((index, InboxQueryResponse::Spools(spools))) => {
-                Ok(GroupSpools { group, index, spools: spools.into_iter().collect() })
-            }
-            _ => Err(IntegrationError::Unavailable),
-        }
-    }
-
-    async fn of_all(node: &Integration) -> Result<Vec<Self>, IntegrationError> {
-        try_join_all(node.replication.groups().inbox_groups().map(|group| GroupSpools::of(node, group))).await
-    }
-
-    pub(crate) fn get(&self, id: &SpoolId) -> Spool {
-        self.spools.get(id).cloned().unwrap_or_default()
-    }
-
-    /// Returns a request for the pending records of a spool.
-    pub(crate) fn pending(&self, id: &SpoolId, bytes_max: usize) -> SpoolRead {
-        let Spool { number, head, tail, .. } = self.get(id);
-        SpoolRead { group: self.group, at_least: self.index, number, offsets: head.offset..tail.offset, bytes_max }
-    }
-
-    /// Returns a request for the oldest pending record of a spool.
-    fn oldest(&self, id: &SpoolId) -> SpoolRead {
-        let mut read = self.pending(id, 0);
-        if matches!(id, SpoolId::Retries(_))
-            && let Some(offset) = compaction_mark::moved_oldest(&self.get(id))
-        {
-            read.offsets.start = offset;
-        }
-        read
-    }
-}
 
 #[async_trait]
 impl IntegrationAdmin for Integration {

@@ -1,7 +1,6 @@
 //! Computes the status of a sink or source from the spools of the inbox groups.
 
-use super::GroupSpools;
-use crate::{Integration, unix_ms};
+use crate::{Integration, group_spools::GroupSpools, unix_ms};
 use futures_util::future::join_all;
 use rollcall_inbox::{Health, SinkSpools, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};

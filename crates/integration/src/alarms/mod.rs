@@ -6,11 +6,7 @@ mod detector;
 mod trend;
 
 use crate::{
-    Integration,
-    admin::{GroupSpools, status},
-    leader::GroupLeader,
-    metrics, source,
-    supervisor::CHECK_INTERVAL,
+    Integration, admin::status, group_spools::GroupSpools, leader::GroupLeader, metrics, shared::CHECK_INTERVAL, source,
 };
 use detector::{Detector, Sample};
 use futures_util::future::join_all;

@@ -9,40 +9,17 @@ mod retained;
 
 pub(crate) use feed::{PinnedEvents, store_page};
 
-use crate::{Clock, SinkLog, client_ids, deliver, leader::GroupLeader, source_state, supervisor::CHECK_INTERVAL};
+use crate::{Clock, SinkLog, client_ids, deliver, leader::GroupLeader, shared::CHECK_INTERVAL, source_state};
 use rollcall_connectors::{
     Context,
-    mqtt::{self, Client, FilterHistory},
+    mqtt::{self, Client},
 };
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Health, SpoolId};
 use rollcall_resources::integration::{CompiledSink, MqttSinkSettings, Source, SourceTarget};
 use rollcall_types::ClientId;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
-};
+use std::sync::{Arc, PoisonError, Weak};
 use tokio::time::sleep;
-
-/// The clients of a group's MQTT sources, by name.
-#[derive(Default)]
-pub(crate) struct SourceClients {
-    /// A client lives as long as the source or a sink uses it.
-    clients: Mutex<BTreeMap<Arc<str>, Weak<Client>>>,
-    histories: Mutex<BTreeMap<Arc<str>, FilterHistory>>,
-}
-
-pub(crate) fn filter_history(leader: &GroupLeader, name: Arc<str>) -> FilterHistory {
-    let mut histories = leader.source_clients.histories.lock().unwrap_or_else(PoisonError::into_inner);
-    let sources = leader.node.sources.load();
-    histories.retain(|known, _| sources.contains_key(known));
-    let restore = |name: &Arc<str>| {
-        let history = FilterHistory::default();
-        history.remember(&leader.inspect(|spools| spools.source_state(name).cloned()).unwrap_or_default().filters);
-        history
-    };
-    histories.entry(name).or_insert_with_key(restore).clone()
-}
 
 /// Returns the client of an MQTT source, with the source's current settings.
 fn source_client(leader: &GroupLeader, name: &str) -> Option<Arc<Client>> {
@@ -66,7 +43,7 @@ pub(crate) fn source(leader: &GroupLeader, target: &SourceTarget, context: Conte
     let name = context.name.clone();
     let connector = match (target, source_client(leader, &name)) {
         (SourceTarget::Mqtt(settings), Some(client)) => {
-            mqtt::source_with_history(settings, client, filter_history(leader, context.name))
+            mqtt::source_with_history(settings, client, source_state::filter_history(leader, context.name))
         }
         _ => rollcall_connectors::source(target, context),
     };

@@ -1,9 +1,9 @@
 //! Moves records to the inbox group that their sink is pinned to.
 
 use crate::{
+    compaction_mark,
     leader::{GroupLeader, RETRY_DELAY},
-    sink::compaction_mark,
-    supervisor::CHECK_INTERVAL,
+    shared::CHECK_INTERVAL,
     unix_ms,
 };
 use rollcall_broker::PlannedExports;

@@ -4,7 +4,7 @@
 use crate::{
     backoff::Backoff,
     leader::{GroupLeader, RETRY_DELAY},
-    supervisor::CHECK_INTERVAL,
+    shared::CHECK_INTERVAL,
     unix_ms,
 };
 use rollcall_connectors::mqtt::{self, Client};

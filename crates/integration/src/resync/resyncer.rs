@@ -1,7 +1,7 @@
 //! Works through the resyncs of one partition, no faster than each sink delivers the pages.
 
 use super::{eligible_sinks, page::StatusPage};
-use crate::{admin::GroupSpools, feed_records, leader::GroupLeader};
+use crate::{feed_records, group_spools::GroupSpools, leader::GroupLeader};
 use rollcall_broker::IfFull;
 use rollcall_inbox::{Export, RESYNC_FORMAT, Resync, ResyncAction, ResyncUpdate, Spool, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};

@@ -1,7 +1,7 @@
 //! Requests the resyncs that follow from the rules and the dead letters of one inbox group.
 
 use super::{clients_of, eligible_sinks, propose, requests_for, status_sinks};
-use crate::{Integration, leader::GroupLeader, supervisor::CHECK_INTERVAL};
+use crate::{Integration, leader::GroupLeader, shared::CHECK_INTERVAL};
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{
     Advance, InboxMaintenance, PinnedChange, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SinkSpools, SpoolChange,

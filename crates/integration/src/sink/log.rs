@@ -1,6 +1,6 @@
 //! What the sink loop needs from its inbox group, and the implementation on Raft.
 
-use crate::{admin::retried_records, leader::GroupLeader, resync::ResyncHold};
+use crate::{leader::GroupLeader, resync::ResyncHold, retried_records};
 use async_trait::async_trait;
 use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId};
 use rollcall_raft::AppliedPosition;

@@ -6,11 +6,11 @@
 //! where the numbers descend.
 
 use super::{
-    compaction_mark,
     log::SinkLog,
     render::Renderer,
     window::{BatchLimit, MOVED_BYTES_MAX, Removal, Window},
 };
+use crate::compaction_mark;
 use rollcall_inbox::{Deferred, Spool, SpoolPosition};
 use rollcall_types::EncodedRecord;
 use std::{

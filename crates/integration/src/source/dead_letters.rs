@@ -1,7 +1,7 @@
 //! Stores the dead letters of a source, and reads those that an operator has queued for a retry.
 
 use crate::leader::{GroupLeader, RETRY_DELAY};
-use crate::{supervisor::CHECK_INTERVAL, unix_ms};
+use crate::{shared::CHECK_INTERVAL, unix_ms};
 use async_trait::async_trait;
 use rollcall_inbox::{Advance, SpoolChange, SpoolId};
 use rollcall_resources::integration::{ConnectorError, Source, SourceDeadLetter, SourceRecord};

@@ -4,7 +4,7 @@ use super::{
     dead_letters::{self, RetryQueue},
     retried_retained::RetriedRetained,
 };
-use crate::{Clock, Integration, leader::GroupLeader, metrics, supervisor::CHECK_INTERVAL};
+use crate::{Clock, Integration, leader::GroupLeader, metrics, shared::CHECK_INTERVAL};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_broker::{PublishProgress, SourceIdentity};

@@ -2,7 +2,6 @@
 
 mod dead_letters;
 mod host;
-mod limits;
 mod pace;
 mod retried_retained;
 mod status;
@@ -11,11 +10,13 @@ mod window;
 
 pub use host::{Dispatched, SourceHost};
 pub(crate) use host::{group_of, run};
-pub use limits::SourceLimits;
 
-use crate::{Clock, backoff::Backoff};
+use crate::{
+    Clock,
+    backoff::Backoff,
+    source_limits::{FetchSize, SourceLimits},
+};
 use futures_util::future::{Either, join_all, ready};
-use limits::FetchSize;
 use rollcall_inbox::{Health, counted_bytes};
 use rollcall_resources::integration::{
     CompiledSource, ConnectorError, POINT_TO_POINT_DROPPED, Source, SourceDeadLetter, SourceOptions, SourceRecord,

@@ -1,6 +1,7 @@
 //! Flow control: a source publishes one window of messages, and then waits until their subscribers have space for more.
 
-use super::{SourceHost, SourceLimits, pace::Pace, waits::Waits};
+use super::{SourceHost, pace::Pace, waits::Waits};
+use crate::SourceLimits;
 use rollcall_inbox::{Health, counted_bytes};
 use rollcall_types::{Message, QoS};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

@@ -4,7 +4,7 @@
 //! names its position must show what the truth says for that position, and positions must follow real time: together
 //! with claims and releases that are found in the truth, that is linearizability, and more readable when it fails.
 
-use crate::raft::history::{Operation, Outcome};
+use crate::history::{Operation, Outcome};
 use rollcall_types::{Epoch, LogIndex, NodeId, PartitionId};
 use std::collections::BTreeMap;
 

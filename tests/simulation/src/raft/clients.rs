@@ -1,7 +1,7 @@
 //! Clients on the simulated nodes: single operations that are recorded, and a load of them that goes on and on.
 
 use crate::{
-    raft::history::{History, Known, Outcome},
+    history::{History, Known, Outcome},
     world::chance::Chance,
 };
 use rollcall_contracts::{

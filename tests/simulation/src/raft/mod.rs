@@ -2,15 +2,12 @@
 
 pub mod check;
 mod clients;
-pub mod history;
 mod program;
 mod verdict;
 
 use crate::{
-    raft::{
-        clients::Client,
-        history::{History, Operation},
-    },
+    history::{History, Operation},
+    raft::clients::Client,
     world::{Pending, Setting, WITHIN, World, journal::Journal, node::Node},
 };
 use rollcall_contracts::{ClaimError, ClaimGranted, OnlineStatus, StatusError};

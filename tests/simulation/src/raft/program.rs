@@ -1,7 +1,8 @@
 //! A process with the groups, one incarnation that never ends, and clients that are names alone.
 
 use crate::{
-    raft::{clients::Client, history::History},
+    history::History,
+    raft::clients::Client,
     world::{chance::Chance, node::Boot},
 };
 use async_trait::async_trait;

@@ -1,10 +1,8 @@
 //! The end of a world: all faults are healed, all must become well by itself, and then the whole history is judged.
 
 use crate::{
-    raft::{
-        check::{Transition, Truth, contradictions},
-        history::Operation,
-    },
+    history::Operation,
+    raft::check::{Transition, Truth, contradictions},
     world::{WITHIN, World, disk::Faults, network::Weather, node::Node},
 };
 use rollcall_presence::Transition as FeedTransition;

@@ -15,7 +15,7 @@ pub(crate) mod node;
 mod watch;
 
 use crate::{
-    raft::history::History,
+    history::History,
     world::{
         chance::Chance,
         disk::Faults,

@@ -13,7 +13,7 @@ use std::{io, sync::Arc};
 const CONCURRENT_READS_MAX: usize = 64;
 const RETRY_MARK_FORMAT: u8 = 8;
 
-pub(super) async fn of_letters(
+pub(crate) async fn of_letters(
     node: &Integration,
     sink: &str,
     letters: &[EncodedRecord],
@@ -37,7 +37,7 @@ fn retains(node: &Integration, sink: &str) -> bool {
 }
 
 /// Makes the group remember which records the retry appends, for [`check_again`].
-pub(super) fn mark(node: &Integration, sink: &str, retry: SpoolChange) -> SpoolChange {
+pub(crate) fn mark(node: &Integration, sink: &str, retry: SpoolChange) -> SpoolChange {
     if !retains(node, sink) || !node.replication.groups().can_write_format(RETRY_MARK_FORMAT) {
         return retry;
     }

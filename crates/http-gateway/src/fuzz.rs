@@ -2,17 +2,14 @@
 //! taken that was not made here.
 
 use crate::{
-    data_plane::{
-        publish_parameters::PublishParameters,
-        route::{Route, presence_segment, status_segment, topic_segment},
-        wait::parse_long_poll,
-    },
+    data_plane::{publish_parameters::PublishParameters, wait::parse_long_poll},
     events::token::TokenCodec,
     request::{
         client_id_path::{BadClientId, decode_segment},
         cursor,
         parameters::query_client_id,
     },
+    route::{Route, presence_segment, status_segment, topic_segment},
 };
 use rollcall_contracts::{ClientListQuery, FeedMetadata};
 use rollcall_test_fuzzing::{Effort, Plan, Target, run, search, shape};

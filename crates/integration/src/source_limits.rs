@@ -28,7 +28,7 @@ pub struct SourceLimits {
 }
 
 impl SourceLimits {
-    pub(super) fn check(&self, message: Message) -> Result<Message, String> {
+    pub(crate) fn check(&self, message: Message) -> Result<Message, String> {
         let limits = [
             (message.payload.len(), self.payload_bytes_max, "the payload exceeds limits.payload_bytes_max"),
             (
@@ -47,18 +47,18 @@ impl SourceLimits {
 }
 
 /// Shrinks after a timeout, and grows again once the link has shown that it can carry more.
-pub(super) struct FetchSize {
-    pub(super) bytes: usize,
+pub(crate) struct FetchSize {
+    pub(crate) bytes: usize,
     received: usize,
     since: Instant,
 }
 
 impl FetchSize {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         FetchSize { bytes: SourceOptions::default().fetch_bytes_max, received: 0, since: Instant::now() }
     }
 
-    pub(super) fn record_failure(&mut self, after: Duration) {
+    pub(crate) fn record_failure(&mut self, after: Duration) {
         if after >= SLOW_FAILURE {
             self.bytes = (self.bytes / FETCH_FACTOR).max(FETCH_BYTES_MIN);
         }
@@ -66,7 +66,7 @@ impl FetchSize {
     }
 
     /// Returns true if the size has grown. It grows only in large steps, because each needs a new connection.
-    pub(super) fn record_received(&mut self, bytes: usize) -> bool {
+    pub(crate) fn record_received(&mut self, bytes: usize) -> bool {
         self.received += bytes;
         let elapsed = self.since.elapsed();
         if elapsed < MEASURING_PERIOD {

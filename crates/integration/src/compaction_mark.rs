@@ -4,11 +4,11 @@
 
 use rollcall_inbox::{Health, Spool};
 
-pub(super) fn encode(end: Option<u64>) -> Health {
+pub(crate) fn encode(end: Option<u64>) -> Health {
     end.map_or(Health::Connected, Health::Compacting)
 }
 
-pub(super) fn decode(retries: &Spool) -> Option<u64> {
+pub(crate) fn decode(retries: &Spool) -> Option<u64> {
     let Health::Compacting(end) = retries.health else { return None };
     (end > retries.head.offset).then_some(end)
 }

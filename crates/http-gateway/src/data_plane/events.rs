@@ -1,0 +1,150 @@
+//! `GET /presence/events`: authorizes the caller, parses the filter and start position, and opens an event stream. Both
+//! the data plane and the management API use it.
+
+use crate::{
+    body::Body,
+    data_plane::worker::Worker,
+    error_response::Problem,
+    events::{
+        access::StreamReader,
+        json::{EVENT_KINDS, kind_name},
+        stream::{EventFilter, EventStream, StreamContext},
+        token::{BadToken, TokenCodec},
+    },
+    in_runtime::InRuntime,
+    request::{
+        body,
+        client_id_path::parse_client_id,
+        parameters::{BadParameter, Parameters},
+    },
+    response::prepare_for_streaming,
+};
+use actix_http::{
+    Method, Request, Response, StatusCode,
+    header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue},
+};
+use bytes::Bytes;
+use rollcall_contracts::{FeedError, PresenceFeeds, StatusError};
+use rollcall_types::FeedPosition;
+use std::{
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+const KNOWN_PARAMETERS: &[&str] = &["client_id", "prefix", "kinds", "from"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are client_id, prefix, kinds and from";
+const KINDS_ERROR: &str = "kinds must be a comma-separated list of client_connected and client_disconnected";
+
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+impl Worker {
+    pub(crate) async fn events(&self, request: &mut Request) -> Result<Response<Body>, Problem> {
+        body::ignore(request).await?;
+        let (max, every) = (self.client_id_bytes_max, self.heartbeat);
+        let reader = StreamReader::for_data_plane(&self.deps, request, max, every)?;
+        reader.authorize().await?;
+        self.event_stream(request, reader, true).await
+    }
+
+    /// Opens a stream for an authorized reader. Data plane requests set `is_charged` and count against the quota.
+    pub async fn event_stream(
+        &self,
+        request: &Request,
+        reader: StreamReader,
+        is_charged: bool,
+    ) -> Result<Response<Body>, Problem> {
+        let parameters =
+            Parameters::parse(request.uri().query(), KNOWN_PARAMETERS, true).map_err(|error| match error {
+                BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
+                other => other,
+            })?;
+        let filter = parse_filter(&parameters, self.client_id_bytes_max)?;
+        let feeds = Arc::clone(&self.deps.feeds);
+        let tokens = TokenCodec::new(&feeds.feeds().ok_or(StatusError::NotReady)?);
+        let from = resume_token(request, &parameters)?.map(|token| tokens.decode(token)).transpose()?;
+        let shutting_down = self.deps.shutting_down.clone();
+        if *shutting_down.borrow() {
+            return Err(Problem::from(StatusError::NotReady));
+        }
+        let slot = self.streams.try_acquire(Instant::now()).ok_or(Problem::TOO_MANY_STREAMS)?;
+        if is_charged {
+            self.deps.admission.charge(1)?;
+        }
+        let from = {
+            let future = pin!(start_positions(&*feeds, from));
+            InRuntime { runtime: &self.deps.runtime, future }.await?
+        };
+        let following =
+            StreamContext { feeds, tokens, filter, from, heartbeat: self.heartbeat, shutting_down, slot, reader };
+        let body = match *request.method() {
+            Method::HEAD => Body::Buffered(Bytes::new()),
+            _ => Body::Events(Box::new(EventStream::new(following, self.deps.runtime.clone()))),
+        };
+        let mut response = Response::with_body(StatusCode::OK, body);
+        prepare_for_streaming(&mut response, request);
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        Ok(response)
+    }
+}
+
+/// Returns the request's resume token. `Last-Event-ID` overrides `from`, because a reconnecting browser repeats its
+/// original URL.
+fn resume_token<'a>(request: &'a Request, parameters: &'a Parameters<'_>) -> Result<Option<&'a str>, Problem> {
+    match request.head().headers().get(LAST_EVENT_ID).map(HeaderValue::as_bytes) {
+        // The SSE standard treats an empty id as no id.
+        None | Some(b"") => Ok(parameters.get("from")),
+        Some(bytes) => str::from_utf8(bytes).map(Some).map_err(|_| Problem::BAD_TOKEN),
+    }
+}
+
+fn parse_filter(parameters: &Parameters<'_>, client_id_bytes_max: usize) -> Result<EventFilter, BadParameter> {
+    let client_id = parameters.get("client_id").map(|text| parse_client_id(text, client_id_bytes_max));
+    let kinds = match parameters.get("kinds") {
+        None => Vec::new(),
+        Some(list) => {
+            let kind = |text: &str| EVENT_KINDS.into_iter().find(|known| kind_name(*known) == text);
+            let kinds: Option<_> = list.split(',').map(kind).collect();
+            kinds.ok_or(BadParameter::Invalid(KINDS_ERROR))?
+        }
+    };
+    Ok(EventFilter {
+        prefix: parameters.get("prefix").unwrap_or_default().to_owned(),
+        client_id: client_id.transpose().map_err(BadParameter::ClientId)?,
+        kinds,
+    })
+}
+
+/// Returns the stream's start position in each partition, after a quorum has confirmed each partition's current
+/// position. Without a token, the stream starts after all committed entries. With a token, it starts at the token's
+/// positions, provided that all later entries are still retained.
+async fn start_positions(
+    feeds: &dyn PresenceFeeds,
+    from: Option<Vec<FeedPosition>>,
+) -> Result<Vec<FeedPosition>, Problem> {
+    let now: Vec<FeedPosition> = feeds.committed_positions().await.into_iter().collect::<Result<_, StatusError>>()?;
+    let Some(from) = from else { return Ok(now) };
+    if from.len() != now.len() {
+        return Err(Problem::from(StatusError::NotReady));
+    }
+    if from.iter().zip(&now).any(|(from, now)| from > now) {
+        // A position beyond the end of the log cannot come from a resume token that this cluster issued.
+        return Err(Problem::OTHER_HISTORY);
+    }
+    match feeds.next(&from, 1, Duration::ZERO).await {
+        Ok(_) => Ok(from),
+        Err(FeedError::Gone(_)) => Err(Problem::POSITION_GONE),
+        Err(FeedError::NotReady) => Err(Problem::from(StatusError::NotReady)),
+    }
+}
+
+impl From<BadToken> for Problem {
+    fn from(error: BadToken) -> Self {
+        match error {
+            BadToken::Malformed => Problem::BAD_TOKEN,
+            BadToken::OtherHistory => Problem::OTHER_HISTORY,
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Builds the connectors of a sink, and runs it for one inbox group.
+
+use crate::{
+    clock::Clock,
+    leader::GroupLeader,
+    sink::{Connectors, ReplicatedLog, deliver},
+};
+use rollcall_inbox::{Health, SpoolId};
+use rollcall_resources::integration::{CompiledSink, SinkTarget};
+use std::sync::Arc;
+
+pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledSink>, is_changed: bool) {
+    let id = SpoolId::Sink(name.clone());
+    if is_changed {
+        leader.report(&id, Health::Connecting).await;
+    }
+    if !settings.enabled {
+        return std::future::pending().await;
+    }
+    let log = ReplicatedLog::new(leader.clone(), name.clone());
+    if let SinkTarget::Mqtt(mqtt) = &settings.target
+        && let Some(owner) = mqtt.pinned_to(&name)
+    {
+        return crate::bridge::run_sink(&leader, &name, &settings, mqtt, owner, log).await;
+    }
+    let context = leader.context(&name, leader.group.0);
+    let connectors = match &settings.target {
+        SinkTarget::Http(http) if http.concurrency > 1 => {
+            let (main, stragglers) = rollcall_connectors::http::sink_with_stragglers(http, context.clone());
+            let retries = rollcall_connectors::http::sink(http, context);
+            Connectors { main, stragglers: Some(stragglers), retries: Some(retries) }
+        }
+        // The other types report a failing key without a timeout, and their order depends on using one connection.
+        target => Connectors::from(rollcall_connectors::sink(target, context)),
+    };
+    deliver(log, connectors, Clock::system(), name, settings).await;
+}
