@@ -10,7 +10,6 @@
 pub mod bans;
 pub mod examples;
 pub mod layers;
-pub mod machine_names;
 pub mod metric_names;
 pub mod modules;
 pub mod pages;

@@ -6,6 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const FILES_PER_TYPE_MAX: usize = 5;
 
+type ModuleTexts<'a> = BTreeMap<&'a str, Vec<&'a str>>;
+type ImportGraph<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+
 /// Reports the types with inherent methods in more than `FILES_PER_TYPE_MAX` files.
 #[must_use]
 pub fn scattered_types(files: &[SourceFile]) -> Breaches {
@@ -20,26 +23,86 @@ pub fn scattered_types(files: &[SourceFile]) -> Breaches {
     files_of.iter().map(|(name, files)| format!("{name} has methods in {} files: split it", files.len())).collect()
 }
 
-/// Reports the top-level modules under `source_folder` that are part of an import cycle or depend on one.
+/// Reports the top-level modules under `source_folder` that are in an import cycle, except the space-separated `known`
+/// ones. Also reports a known module that is in no cycle.
 #[must_use]
-pub fn import_cycles(source_folder: &str, files: &[SourceFile]) -> Breaches {
-    let mut imports: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+pub fn import_cycles(source_folder: &str, files: &[SourceFile], known: &str) -> Breaches {
+    let imports = import_graph(&by_module(source_folder, files));
+    let known: BTreeSet<&str> = known.split_whitespace().collect();
+    let cyclic: BTreeSet<&str> = imports.keys().copied().filter(|module| reaches(&imports, module, module)).collect();
+    let new = cyclic.difference(&known).map(|module| {
+        let through = Vec::from_iter(imports[module].iter().filter(|used| reaches(&imports, used, module)));
+        format!("{source_folder}{module} is in an import cycle through {through:?}")
+    });
+    let stale = known.difference(&cyclic);
+    new.chain(stale.map(|module| format!("{source_folder}{module} is in no cycle: remove it from the list"))).collect()
+}
+
+/// Reports the names that are imported from the crate root, which hides their module from the reader.
+#[must_use]
+pub fn root_imports(source_folder: &str, files: &[SourceFile]) -> Breaches {
+    let modules = by_module(source_folder, files);
+    let names = modules.values().flatten().flat_map(|text| imported(text)).filter(|name| !modules.contains_key(name));
+    names.map(|name| format!("import {name} from its module, not from the root")).collect()
+}
+
+/// Removes the unit tests, which may exercise a module through the modules above it.
+#[must_use]
+pub fn without_tests(mut files: Vec<SourceFile>) -> Vec<SourceFile> {
+    files.retain(|file| !["_test.rs", "tests.rs"].iter().any(|ending| file.path.ends_with(ending)));
+    for file in &mut files {
+        if let Some(start) = file.text.find("mod tests {") {
+            file.text.truncate(start);
+        }
+    }
+    files
+}
+
+fn by_module<'a>(source_folder: &str, files: &'a [SourceFile]) -> ModuleTexts<'a> {
+    let mut modules = ModuleTexts::new();
     for file in files {
-        let Some(path) = file.path.strip_prefix(source_folder) else { continue };
-        let module = first_word(path);
-        imports.entry(module).or_default().extend(imported(&file.text).into_iter().filter(|used| *used != module));
+        if let Some(path) = file.path.strip_prefix(source_folder) {
+            modules.entry(first_word(path)).or_default().push(&file.text);
+        }
     }
-    // An import of a name that the root re-exports would hide its module.
-    let hidden = imports.values().flatten().filter(|used| !imports.contains_key(*used));
-    let mut breaches: Breaches =
-        hidden.map(|name| format!("import {name} from its module, not from the root")).collect();
-    while let Some(leaf) =
-        imports.iter().find(|(_, used)| used.iter().all(|used| !imports.contains_key(used))).map(|(module, _)| *module)
-    {
-        imports.remove(leaf);
+    modules
+}
+
+fn import_graph<'a>(modules: &ModuleTexts<'a>) -> ImportGraph<'a> {
+    let mut module_of = re_exports(modules);
+    module_of.extend(modules.keys().map(|module| (*module, *module)));
+    let mut imports = ImportGraph::new();
+    for (module, texts) in modules {
+        let used = texts.iter().flat_map(|text| imported(text)).filter_map(|name| module_of.get(name).copied());
+        imports.insert(module, used.filter(|used| used != module).collect());
     }
-    breaches.extend(imports.keys().map(|module| format!("{module} is in an import cycle, or depends on one")));
-    breaches
+    imports
+}
+
+/// Maps each name that the crate root imports to the module that it comes from.
+fn re_exports<'a>(modules: &ModuleTexts<'a>) -> BTreeMap<&'a str, &'a str> {
+    let mut module_of = BTreeMap::new();
+    let roots = ["lib", "main"].into_iter().filter_map(|root| modules.get(root)).flatten();
+    for statement in roots.flat_map(|text| text.split(';')) {
+        let Some((_, path)) = statement.rsplit_once("use ") else { continue };
+        let path = path.trim_start_matches("crate::");
+        let Some((module, texts)) = modules.get_key_value(first_word(path)) else { continue };
+        module_of.extend(path.split(is_separator).map(|name| (name, *module)));
+        if path.ends_with('*') {
+            let items = texts.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix("pub "));
+            module_of.extend(items.filter_map(|item| Some((first_word(item.split_once(' ')?.1), *module))));
+        }
+    }
+    module_of
+}
+
+/// Returns true if `from` imports `to`, directly or through other modules.
+fn reaches(imports: &ImportGraph<'_>, from: &str, to: &str) -> bool {
+    let (mut seen, mut pending) = (BTreeSet::new(), vec![from]);
+    while let Some(module) = pending.pop() {
+        pending.extend(imports[module].iter().copied().filter(|used| seen.insert(*used)));
+    }
+    seen.contains(to)
 }
 
 /// The first segment of every `crate::` path outside comments.
@@ -69,7 +132,11 @@ fn imported(text: &str) -> Vec<&str> {
 }
 
 fn first_word(text: &str) -> &str {
-    text.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
+    text.split(is_separator).next().unwrap_or_default()
+}
+
+fn is_separator(character: char) -> bool {
+    !character.is_alphanumeric() && character != '_'
 }
 
 #[cfg(test)]
@@ -84,9 +151,27 @@ mod tests {
     fn a_cycle_is_reported_and_a_chain_is_not() {
         let a = || file("src/a/mod.rs", "use crate::{a::X, b::{Y, Z},\n c::W,\n};");
         let c = || file("src/c.rs", "/// See [`crate::a`].");
-        assert!(import_cycles("src/", &[a(), file("src/b.rs", "use crate::c::W;"), c()]).is_empty());
-        assert_eq!(import_cycles("src/", &[a(), file("src/b.rs", "use crate::a::X;"), c()]).len(), 2);
-        assert_eq!(import_cycles("src/", &[file("src/b.rs", "use crate::X;")]).len(), 1);
+        assert!(import_cycles("src/", &[a(), file("src/b.rs", "use crate::c::W;"), c()], "").is_empty());
+        assert_eq!(import_cycles("src/", &[a(), file("src/b.rs", "use crate::a::X;"), c()], "").len(), 2);
+        assert_eq!(root_imports("src/", &[file("src/b.rs", "use crate::X;")]).len(), 1);
+    }
+
+    #[test]
+    fn a_cycle_through_re_exports_is_reported() {
+        let files = [
+            file("src/lib.rs", "pub use a::{W, inner::X};\npub use b::*;"),
+            file("src/a.rs", "use crate::Y;"),
+            file("src/b.rs", "use crate::X;\npub struct Y;"),
+        ];
+        assert_eq!(import_cycles("src/", &files, "").len(), 2);
+    }
+
+    #[test]
+    fn the_list_of_known_cycles_must_be_exact() {
+        let files = [file("a.rs", "use crate::b;"), file("b.rs", "use crate::a;"), file("c.rs", "use crate::a;")];
+        assert!(import_cycles("", &files, "a b").is_empty());
+        assert_eq!(import_cycles("", &files, "a"), [r#"b is in an import cycle through ["a"]"#]);
+        assert_eq!(import_cycles("", &files, "a b c"), ["c is in no cycle: remove it from the list"]);
     }
 
     #[test]

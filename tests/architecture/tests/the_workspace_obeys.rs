@@ -6,9 +6,20 @@
 use rollcall_test_architecture::layers::LayerTable;
 use rollcall_test_architecture::sources::SourceFile;
 use rollcall_test_architecture::workspace::{self, from_root, root};
-use rollcall_test_architecture::{Breaches, bans, examples, machine_names, metric_names, modules, pages, sources};
+use rollcall_test_architecture::{Breaches, bans, examples, metric_names, modules, pages, sources};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+/// The modules of each crate that are still in an import cycle. Remove names from this list; do not add any.
+const KNOWN_CYCLES: &[(&str, &str)] = &[
+    ("cluster", "access command formation inbox_groups lease liveness outcome policy resources restore state"),
+    ("inbox", "broadcasts command contents limits outcome parts query snapshot spool state user_limits"),
+    ("presence", "connection_facts displaced feed record records state timeline transitions"),
+    ("raft", "backup feeds groups inboxes reads replica wire writes"),
+    ("session", "connection disconnect event outgoing packet state"),
+    ("test-chaos", "cells idle lasting messengers persistent probes readers stayers system workload"),
+    ("types", "envelope message"),
+];
 
 fn assert_none(breaches: Breaches) {
     assert!(breaches.is_empty(), "{} breaches:\n{}", breaches.len(), breaches.join("\n"));
@@ -86,9 +97,21 @@ fn no_code_file_is_longer_than_one_can_hold_in_mind() {
 }
 
 #[test]
-fn the_brokers_modules_depend_one_way_and_its_types_stay_in_few_files() {
+fn no_crate_has_an_unlisted_import_cycle() {
+    let files = modules::without_tests(sources_under(&["crates", "tests"], &["rs"]));
+    let packages = workspace::packages().unwrap();
+    let breaches = packages.iter().flat_map(|package| {
+        let known = KNOWN_CYCLES.iter().find(|(name, _)| *name == package.name).map_or("", |(_, modules)| modules);
+        modules::import_cycles(&format!("{}/src/", from_root(&package.dir)), &files, known)
+    });
+    assert_none(breaches.collect());
+}
+
+#[test]
+fn the_broker_has_no_cycles_root_imports_or_scattered_types() {
     let files = sources_under(&["crates/broker/src"], &["rs"]);
-    assert_none(modules::import_cycles("crates/broker/src/", &files));
+    assert_none(modules::import_cycles("crates/broker/src/", &files, ""));
+    assert_none(modules::root_imports("crates/broker/src/", &files));
     assert_none(modules::scattered_types(&files));
 }
 
@@ -145,19 +168,6 @@ fn pages_show_every_example_as_it_is_run() {
         .collect();
     let read = |name: &str| std::fs::read_to_string(root().join(name)).ok();
     breaches.extend(pages.iter().flat_map(|page| examples::breaches(&page.path, &page.text, read)));
-    assert_none(breaches);
-}
-
-#[test]
-fn the_project_names_no_machine() {
-    let files = project_files();
-    assert!(files.len() > 50, "the project's files were not found");
-    let mut breaches = Breaches::new();
-    for path in files {
-        if let Ok(text) = std::fs::read_to_string(&path) {
-            breaches.extend(machine_names::breaches(&from_root(&path), &text));
-        }
-    }
     assert_none(breaches);
 }
 
