@@ -22,6 +22,8 @@ const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
 /// This setting has no configuration key, because the Helm chart also sets it for older images, which reject unknown
 /// keys.
 const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
+/// For tests; it has no configuration key.
+const SIMULATE_UPGRADE: &str = "ROLLCALL_TEST_SIMULATE_UPGRADE";
 /// The default of `node.stop_timeout_s`. The Helm chart and the systemd unit set it; older images ignore it, whereas
 /// they would reject the key.
 const STOP_TIMEOUT: &str = "ROLLCALL_STOP_TIMEOUT_S";
@@ -45,6 +47,7 @@ pub(crate) struct EnvOnlySettings {
     pub(crate) admin_password: Option<Secret>,
     pub(crate) admin_password_file: Option<PathBuf>,
     pub(crate) admin_firewalled: bool,
+    pub(super) simulate_upgrade: bool,
 }
 
 /// Applies the variables on top of the values from the file, sorted by name.
@@ -65,6 +68,7 @@ pub(crate) fn apply(
                 Some(bytes) => fit_limits_to_volume(merged, bytes),
                 None => merged.problems.push(format!("{VOLUME_SIZE} must be a size such as 8Gi, not {value:?}")),
             },
+            SIMULATE_UPGRADE => special.simulate_upgrade = value == "1",
             STOP_TIMEOUT => set_default(merged, "node.stop_timeout_s", &value, STOP_TIMEOUT),
             ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {
                 Ok(firewalled) => special.admin_firewalled = firewalled,

@@ -42,6 +42,7 @@ impl Config {
             .map_err(|error: toml::de::Error| ConfigError::Invalid { problems: vec![error.message().to_owned()] })?;
         config.auth.admin_password = special.admin_password;
         config.listeners.admin_firewalled = special.admin_firewalled;
+        config.cluster.simulate_upgrade = special.simulate_upgrade;
         secret_files::read_files(&mut config, special.admin_password_file.as_deref())?;
         let warnings = config.validate()?;
         Ok(LoadedConfig { config, origins: merged.origins, warnings })

@@ -96,7 +96,10 @@ impl Components {
         } = joined;
         let (me, member) = (rejoin_request.node, settings::member(config, rejoin_request)?);
         let connections = Connections::default();
-        let (topology, groups) = (rollcall_serving::topology(bootstrap), settings::groups(config, bootstrap));
+        // A node that joins also has an empty store, but is not one of the initial members.
+        let is_bootstrapping = store.groups().is_empty() && bootstrap.members.iter().any(|initial| initial.id == me);
+        let topology = rollcall_serving::topology(bootstrap);
+        let groups = settings::groups(config, bootstrap, is_bootstrapping);
         let endings = Arc::new(connections.clone());
         let replication = Replication::start(me, topology, store.clone().into(), mesh.clone(), endings, groups).await?;
         let gate = Arc::new(NodeLeaseGate::new(member.lease));

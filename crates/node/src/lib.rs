@@ -19,6 +19,7 @@ mod open_files;
 mod peers;
 mod quic_reset_key;
 mod readiness;
+mod rollback;
 mod settings;
 
 pub use check::check;

@@ -17,7 +17,7 @@ use rollcall_operations::{
     quota::settings::{capacity_limits, cluster_rates},
 };
 use rollcall_quota::{PACKET_BYTES_MAX, STRING_BYTES_MAX};
-use rollcall_raft::{GroupsConfig, payload};
+use rollcall_raft::GroupsConfig;
 use rollcall_retained::RetainedLimits;
 use rollcall_routing::Strategy;
 use rollcall_serving::MemberConfig;
@@ -361,7 +361,7 @@ fn read_tls_file(path: &Path) -> Result<Vec<u8>, MeshError> {
     fs::read(path).map_err(|error| MeshError::Tls(format!("{}: {error}", path.display())))
 }
 
-pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap) -> GroupsConfig {
+pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, is_bootstrapping: bool) -> GroupsConfig {
     GroupsConfig {
         status_deadline: Duration::from_millis(config.cluster.status_deadline_ms),
         // The disk timeout is at least the lease duration, because operators choose a longer lease to tolerate longer
@@ -378,7 +378,7 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap) -> GroupsConf
         queue_policy: config.limits.queue_full,
         queue_qos_0: config.limits.queue_qos0,
         feed_entries_max: config.cluster.feed_entries_max,
-        format_version_max: if config.cluster.keep_way_back { payload::BASELINE_FORMAT_VERSION } else { u8::MAX },
+        format_version_max: crate::rollback::format_version_max(config, is_bootstrapping),
         await_restore: config.cluster.await_restore,
         inbox_bytes_per_snapshot: scale_to_disk(
             GroupsConfig::default().inbox_bytes_per_snapshot,

@@ -13,7 +13,7 @@ pub const OPERATOR: (&str, &str) = ("operator0", "secret2");
 /// An account that may change users, policies and tokens.
 pub const ADMIN: (&str, &str) = ("admin0", "secret3");
 
-/// The variable under which no inbox groups are founded: persistent sessions stay in the memory of their nodes.
+/// Keeps an upgraded cluster at the stored format of the release that it came from.
 pub const KEEP_WAY_BACK: (&str, &str) = ("ROLLCALL_CLUSTER__KEEP_WAY_BACK", "true");
 
 /// What a scenario wants of its cluster. Everything else is a default of the server.
@@ -58,10 +58,10 @@ impl Options {
         Options { server_defaults: true, ..Options::beside_others() }
     }
 
-    /// A cluster without inbox groups, beside others.
+    /// A cluster that can roll back to release 0.1.0, and so has no inbox groups.
     #[must_use]
     pub fn keeping_way_back() -> Self {
-        Options { variables: &[KEEP_WAY_BACK], ..Options::beside_others() }
+        Options { variables: &[KEEP_WAY_BACK, ("ROLLCALL_TEST_SIMULATE_UPGRADE", "1")], ..Options::beside_others() }
     }
 
     /// The usual ones, for a scenario that measures no times and may have company.

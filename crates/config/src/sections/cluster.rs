@@ -29,8 +29,12 @@ pub struct ClusterConfig {
     pub feed_entries_max: u32,
     /// Topic filters that this node announces to the others in place of the subscriptions that they cover.
     pub route_summaries: Vec<String>,
-    /// Whether to write only formats that the previous release can read, so that an upgrade can be rolled back.
+    /// Whether to write only formats of the release that the cluster came from, to allow a rollback.
     pub keep_way_back: bool,
+    /// Whether `keep_way_back` treats a new cluster as one from release 0.1.0, so that tests reach the old formats
+    /// without an old binary. It is set by `ROLLCALL_TEST_SIMULATE_UPGRADE=1`.
+    #[serde(skip)]
+    pub simulate_upgrade: bool,
     /// Whether a new cluster rejects clients until `rollcall restore` has restored a backup. It has no effect
     /// afterwards.
     pub await_restore: bool,
@@ -73,6 +77,7 @@ impl Default for ClusterConfig {
             feed_entries_max: 131_072,
             route_summaries: Vec::new(),
             keep_way_back: false,
+            simulate_upgrade: false,
             await_restore: false,
             secret: None,
             secret_file: None,

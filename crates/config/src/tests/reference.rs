@@ -43,6 +43,7 @@ fn everything_set() -> Config {
         feed_entries_max: plain.feed_entries_max,
         route_summaries: plain.route_summaries,
         keep_way_back: plain.keep_way_back,
+        simulate_upgrade: plain.simulate_upgrade,
         await_restore: plain.await_restore,
         secret: Some(Secret::new("x")),
         secret_file: path(),

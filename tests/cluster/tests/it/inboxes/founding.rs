@@ -52,3 +52,15 @@ fn a_session_from_before_the_founding_takes_its_queue_into_its_inbox() {
     }
     format_gate::assert_available(&cluster);
 }
+
+#[test]
+fn a_new_cluster_with_keep_way_back_has_replicated_sessions_and_the_newest_format() {
+    let mut cluster = Cluster::start(Options { variables: &[KEEP_WAY_BACK], ..Options::default() });
+    let device = persistent(Version::V5, "device");
+    subscribed(&cluster, 0, &device, "t", 2).disconnect().unwrap();
+    publish(&cluster, 1, "t", 2, 0..3);
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.start_all();
+    assert_gets(&mut resume(&cluster, 2, &device), 0..3);
+    format_gate::assert_available(&cluster);
+}

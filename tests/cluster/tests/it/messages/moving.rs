@@ -197,7 +197,6 @@ fn sessions_move(cluster: &Cluster) {
 fn sessions_with_an_inbox_follow_their_clients() {
     let cluster = Cluster::beside_others();
     sessions_move(&cluster);
-    // The guard needs a stored format that `keep_way_back` holds back.
     another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere(&cluster);
 }
 
