@@ -53,4 +53,4 @@ pub use spool::retries::{Deferred, SinkSpools};
 pub use spool::source_state::{SOURCE_STATE_FORMAT, SourceSession, SourceState};
 pub use spool::{Advance, Export, Exports, Health, Spool, SpoolAppend, SpoolChange, SpoolId, SpoolPosition, Spools};
 pub use state::InboxState;
-pub use user_limits::{USER_LIMITS_FORMAT, UserLimit, UserLimits};
+pub use user_limits::{USER_LIMITS_FORMAT, USER_LIMITS_KIND, UserLimit, UserLimits};

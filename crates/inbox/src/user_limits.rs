@@ -10,6 +10,8 @@ use crate::command::InboxLimits;
 
 /// The storage format that added [`crate::InboxMaintenance::SetUserLimits`].
 pub const USER_LIMITS_FORMAT: u8 = 8;
+/// The kind of resource that holds the limits.
+pub const USER_LIMITS_KIND: &str = "user-limits";
 
 /// The limits of each session of a user. `None` keeps the configured limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

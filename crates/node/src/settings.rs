@@ -18,6 +18,7 @@ use rollcall_operations::{
 };
 use rollcall_quota::{PACKET_BYTES_MAX, STRING_BYTES_MAX};
 use rollcall_raft::GroupsConfig;
+use rollcall_resources::{ResourceCatalog, UserLimitKind};
 use rollcall_retained::RetainedLimits;
 use rollcall_routing::Strategy;
 use rollcall_serving::MemberConfig;
@@ -377,6 +378,11 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, is_bootstrapp
         )),
         queue_policy: config.limits.queue_full,
         queue_qos_0: config.limits.queue_qos0,
+        compile_user_limits: |resources| {
+            let catalog = ResourceCatalog::default();
+            catalog.update(resources);
+            catalog.watch::<UserLimitKind>().load_full()
+        },
         feed_entries_max: config.cluster.feed_entries_max,
         format_version_max: crate::rollback::format_version_max(config, is_bootstrapping),
         await_restore: config.cluster.await_restore,

@@ -1,11 +1,12 @@
 //! Timeouts and limits of the Raft groups.
 
-use rollcall_inbox::InboxLimits;
+use rollcall_cluster::Resources;
+use rollcall_inbox::{InboxLimits, UserLimits};
 use rollcall_presence::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, PartitionLimits};
 use rollcall_retained::RetainedLimits;
 use rollcall_types::GroupId;
 use rollcall_types::QueuePolicy;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// Configuration of this node's Raft groups.
 #[derive(Clone, Debug)]
@@ -37,6 +38,8 @@ pub struct GroupsConfig {
     pub inbox_limits: InboxLimits,
     /// Replaces `inbox_limits` until format 8 is adopted, without which broadcasts could fill the group.
     pub inbox_limits_before_format_8: Option<InboxLimits>,
+    /// Reads the limits per user from the resources, whose bodies are opaque to this crate. The default finds none.
+    pub compile_user_limits: fn(Resources) -> Arc<UserLimits>,
     /// The policy for full inboxes in the groups that this node leads.
     pub queue_policy: QueuePolicy,
     /// Whether inbox groups queue QoS 0 messages for offline clients. The leader's value applies to all replicas.
@@ -73,6 +76,7 @@ impl Default for GroupsConfig {
             retained: RetainedLimits::default(),
             inbox_limits: INITIAL_INBOX_LIMITS,
             inbox_limits_before_format_8: None,
+            compile_user_limits: |_| Arc::default(),
             queue_policy: QueuePolicy::default(),
             queue_qos_0: false,
             format_version_max: u8::MAX,

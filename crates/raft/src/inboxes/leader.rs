@@ -12,8 +12,7 @@ use crate::{
 };
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_FORMAT};
-use rollcall_resources::{ResourceCatalog, ResourceKind as _, UserLimitKind};
+use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_FORMAT, USER_LIMITS_KIND};
 use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -127,13 +126,11 @@ fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxM
     let applied = hosted.replica().read().state.state.user_limits_revision();
     let (revision, resources) = {
         let cluster = &groups.cluster().replica.read().state;
-        let revision = cluster.resources().of_kind(UserLimitKind::PATH).map_or(0, |set| set.revision());
+        let revision = cluster.resources().of_kind(USER_LIMITS_KIND).map_or(0, |set| set.revision());
         let is_due = cluster.format_version_in_use() >= USER_LIMITS_FORMAT && applied < Some(revision);
         is_due.then(|| (revision, cluster.resources().clone()))?
     };
-    let catalog = ResourceCatalog::default();
-    catalog.update(resources);
-    Some(InboxMaintenance::SetUserLimits { revision, limits: catalog.watch::<UserLimitKind>().load_full() })
+    Some(InboxMaintenance::SetUserLimits { revision, limits: (groups.config().compile_user_limits)(resources) })
 }
 
 /// Reports the group's metrics. Only the leader reports them, so that a sum over all nodes counts each group once.

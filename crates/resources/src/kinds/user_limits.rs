@@ -1,7 +1,7 @@
 //! Defines the queue and window limits of a user's sessions as a kind of resource.
 
 use crate::{InvalidResource, ResourceKind};
-use rollcall_inbox::{USER_LIMITS_FORMAT, UserLimit, UserLimits};
+use rollcall_inbox::{USER_LIMITS_FORMAT, USER_LIMITS_KIND, UserLimit, UserLimits};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::num::{NonZeroU16, NonZeroU64};
@@ -27,7 +27,7 @@ pub struct UserLimitBody {
 pub struct UserLimitKind;
 
 impl ResourceKind for UserLimitKind {
-    const PATH: &'static str = "user-limits";
+    const PATH: &'static str = USER_LIMITS_KIND;
     const SINGULAR: &'static str = "user limit";
     const DESCRIPTION: &'static str = "Replaces the queue and in-flight limits for each session of a user.";
     const COUNT_MAX: u32 = 1000;
