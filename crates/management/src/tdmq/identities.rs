@@ -6,7 +6,7 @@ use super::{
     error::{ALREADY_EXISTS, ApiError, NOT_FOUND},
     parameters::{Paging, Parameters},
 };
-use crate::identities::{IdentityResponse, query_all};
+use crate::identities::{query_all, with_keys, without_keys};
 use actix_http::Method;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::error_response::Problem;
@@ -95,9 +95,9 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
     let view = if context.is_admin() && !found.is_empty() {
         let detail = format!("{} identities from offset {offset}", found.len());
         call.record_audit(AuditAction::ReadDeviceKeys, "", &detail).await?;
-        IdentityResponse::with_keys
+        with_keys
     } else {
-        IdentityResponse::without_keys
+        without_keys
     };
     Ok(json!({"Data": found.into_iter().map(|(id, one)| show(context, &json!(view(&id, one)))).collect::<Vec<_>>()}))
 }
