@@ -13,6 +13,7 @@ use crate::{
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use metrics::{Histogram, describe_histogram, histogram};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{
     Client, Method, Response, StatusCode, Url,
     header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue},
@@ -378,15 +379,8 @@ fn dot_segments(url: &str) -> usize {
 
 /// Percent-encodes everything except unreserved characters (RFC 3986, 2.3).
 fn percent_encoded(value: &str) -> String {
-    let mut text = String::with_capacity(value.len());
-    for byte in value.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            text.push(char::from(byte));
-        } else {
-            text.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    text
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(value, ESCAPED).to_string()
 }
 
 #[cfg(test)]

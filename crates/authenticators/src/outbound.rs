@@ -2,8 +2,8 @@
 //! response size.
 
 use crate::SetupError;
-use reqwest::{Certificate, Client, Response, Url, redirect::Policy};
-use rollcall_text_files::Pem;
+use reqwest::{Client, Response, Url, redirect::Policy};
+use rollcall_outbound_tls::ClientTls;
 use std::time::Duration;
 
 /// The maximum number of idle connections per server.
@@ -25,7 +25,11 @@ pub(crate) struct RequestTimeouts {
 
 /// Builds the HTTP client. It does not follow redirects, so only the configured server can respond.
 pub(crate) fn client(tls: &OutboundTls, within: RequestTimeouts) -> Result<Client, SetupError> {
-    let mut builder = Client::builder()
+    let tls = ClientTls::new(tls.authorities.as_deref(), None);
+    let mut config = tls.map_err(|error| SetupError::new(format!("ca_file: {error}")))?.config;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let builder = Client::builder()
+        .use_preconfigured_tls(config)
         .redirect(Policy::none())
         .no_proxy()
         .connect_timeout(within.connect)
@@ -33,17 +37,6 @@ pub(crate) fn client(tls: &OutboundTls, within: RequestTimeouts) -> Result<Clien
         .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
         .pool_idle_timeout(IDLE_TIMEOUT)
         .user_agent("rollcall");
-    if let Some(pem) = &tls.authorities {
-        let of_file = |problem: &dyn std::fmt::Display| SetupError::new(format!("ca_file: {problem}"));
-        let authorities = Pem::parse(pem).and_then(|pem| pem.certificates()).map_err(|error| of_file(&error))?;
-        let authorities: Vec<Certificate> = authorities
-            .iter()
-            .map(|der| Certificate::from_der(der).map_err(|error| of_file(&error)))
-            .collect::<Result<_, _>>()?;
-        builder = authorities
-            .into_iter()
-            .fold(builder.tls_built_in_root_certs(false), |builder, authority| builder.add_root_certificate(authority));
-    }
     builder.build().map_err(|error| SetupError::new(format!("cannot create the HTTP client: {error}")))
 }
 

@@ -1,12 +1,12 @@
 //! What a sink or source needs from its node: its identity, secrets and TLS configuration.
 
 use parking_lot::Mutex;
+use rollcall_outbound_tls::{ClientTls, TlsError, repair_stored_pem};
 use rollcall_resources::integration::{ConnectorError, Secret, TlsSettings};
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
 };
-use std::{path::PathBuf, sync::Arc};
 
 #[derive(Clone, Debug)]
 pub struct Context {
@@ -25,40 +25,35 @@ impl Context {
     pub fn reveal(&self, secret: &Secret) -> Result<String, ConnectorError> {
         let Some(name) = secret.file_name() else { return Ok(secret.0.clone()) };
         let path = self.secrets_dir.join(name);
-        let failed = |error| ConnectorError::new(format!("cannot read the secret file {}: {error}", path.display()));
-        let text = std::fs::read_to_string(&path).map_err(failed)?;
+        let text = std::fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
         Ok(text.trim_start_matches('\u{FEFF}').trim_end_matches(['\r', '\n']).to_owned())
     }
 
-    pub fn tls_config(&self, settings: &TlsSettings) -> Result<ClientConfig, ConnectorError> {
-        let mut roots = RootCertStore::empty();
-        match &settings.ca {
-            None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
-            Some(ca) => {
-                for certificate in self.certificates("tls.ca", ca)? {
-                    roots.add(certificate).map_err(|error| invalid("tls.ca", error))?;
-                }
-            }
-        }
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().map_err(|error| invalid("tls", error))?;
-        let builder = builder.with_root_certificates(roots);
-        let Some((chain, key)) = settings.certificate.as_ref().zip(settings.key.as_ref()) else {
-            return Ok(builder.with_no_client_auth());
-        };
-        // The parser's error may quote the text, which is secret.
-        let key = PrivateKeyDer::from_pem_slice(self.reveal(key)?.as_bytes())
-            .map_err(|_| invalid("tls.key", "expected an unencrypted private key in PEM"))?;
-        let chain = self.certificates("tls.certificate", chain)?;
-        builder.with_client_auth_cert(chain, key).map_err(|error| invalid("tls.key", error))
+    pub(crate) fn tls(&self, settings: &TlsSettings) -> Result<ClientTls, ConnectorError> {
+        let read = |secret: Option<&Secret>| secret.map(|secret| self.pem(secret)).transpose();
+        let ca = read(settings.ca.as_ref())?;
+        let (chain, key) = (read(settings.certificate.as_ref())?, read(settings.key.as_ref())?);
+        ClientTls::new(ca.as_deref(), chain.as_deref().zip(key.as_deref())).map_err(|error| {
+            let field = match error {
+                TlsError::Authorities(_) => "tls.ca",
+                TlsError::Certificate(_) => "tls.certificate",
+                TlsError::Key(_) => "tls.key",
+                TlsError::Provider(_) => "tls",
+            };
+            ConnectorError::new(format!("{field} is invalid: {error}"))
+        })
     }
 
-    fn certificates(&self, field: &str, pem: &Secret) -> Result<Vec<CertificateDer<'static>>, ConnectorError> {
-        let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.reveal(pem)?.as_bytes()).collect();
-        all.ok().filter(|all| !all.is_empty()).ok_or_else(|| invalid(field, "expected certificates in PEM"))
+    /// Reads a file as bytes, because the PEM parser detects its encoding.
+    fn pem(&self, secret: &Secret) -> Result<Vec<u8>, ConnectorError> {
+        let bytes = match secret.file_name().map(|name| self.secrets_dir.join(name)) {
+            Some(path) => std::fs::read(&path).map_err(|error| unreadable(&path, &error))?,
+            None => secret.0.clone().into_bytes(),
+        };
+        Ok(repair_stored_pem(bytes))
     }
 }
 
-fn invalid(field: &str, problem: impl std::fmt::Display) -> ConnectorError {
-    ConnectorError::new(format!("{field} is invalid: {problem}"))
+fn unreadable(path: &Path, error: &std::io::Error) -> ConnectorError {
+    ConnectorError::new(format!("cannot read the secret file {}: {error}", path.display()))
 }

@@ -30,7 +30,8 @@ pub(crate) async fn dial(
     limit: Duration,
 ) -> Result<Box<dyn Socket>, ConnectorError> {
     let limit = limit.min(CONNECT_TIMEOUT_MAX);
-    let config = url.tls.then(|| context.tls_config(tls.unwrap_or(&TlsSettings::default()))).transpose()?;
+    let config =
+        url.tls.then(|| context.tls(tls.unwrap_or(&TlsSettings::default()))).transpose()?.map(|tls| tls.config);
     let failed = |error: io::Error| connect_error(url, &error);
     let connected = timeout(limit, TcpStream::connect((url.host.as_str(), url.port))).await;
     let socket =

@@ -1,23 +1,14 @@
 //! Encodes a client id as one URL path segment.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
 /// Percent-encodes all but unreserved characters (RFC 3986, 2.3). Dots are encoded if the whole segment is `.` or `..`,
 /// because clients and proxies would resolve it as a relative path.
 pub fn encode_segment(id: &str) -> String {
-    let only_dots = id == "." || id == "..";
-    let mut segment = String::with_capacity(id.len());
-    for byte in id.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'~' => segment.push(char::from(byte)),
-            b'.' if !only_dots => segment.push('.'),
-            _ => {
-                segment.push('%');
-                for digit in [byte >> 4, byte & 15] {
-                    segment.push(char::from_digit(u32::from(digit), 16).unwrap_or('0').to_ascii_uppercase());
-                }
-            }
-        }
-    }
-    segment
+    let escaped = if matches!(id, "." | "..") { NON_ALPHANUMERIC } else { ESCAPED };
+    utf8_percent_encode(id, escaped).to_string()
 }
 
 #[cfg(test)]

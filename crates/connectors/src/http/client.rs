@@ -1,6 +1,6 @@
 //! Sends one request, and decides whether its response means delivered, rejected or retry.
 
-use super::{dates::parse_http_date, event::Request};
+use super::event::Request;
 use crate::{
     context::Context,
     dial::{CONNECT_TIMEOUT_MAX, connect_error, explain},
@@ -14,7 +14,7 @@ use reqwest::{
 use rollcall_resources::integration::{
     ConnectorError, HttpSinkSettings, RecordOutcome, RequestParts, TargetUrl, transfer_timeout,
 };
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 /// A response body is read only so that its connection can be reused. Beyond these limits the connection is closed.
 const DRAIN_BYTES_MAX: usize = 64 * 1024;
@@ -44,7 +44,7 @@ impl Client {
             .connect_timeout(timeout.min(CONNECT_TIMEOUT_MAX))
             .pool_idle_timeout(POOL_IDLE_TIMEOUT);
         if target.tls {
-            builder = builder.use_preconfigured_tls(context.tls_config(&settings.tls.clone().unwrap_or_default())?);
+            builder = builder.use_preconfigured_tls(context.tls(&settings.tls.clone().unwrap_or_default())?.config);
         }
         let failed = |error| ConnectorError::new(format!("cannot create the HTTP client: {}", explain(&error)));
         Ok(Client { http: builder.build().map_err(failed)?, url, target, timeout })
@@ -149,7 +149,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     let delay = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => parse_http_date(text)?.saturating_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).unwrap_or_default(),
     };
     Some(delay.min(RETRY_AFTER_MAX))
 }

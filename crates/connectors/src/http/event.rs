@@ -3,6 +3,7 @@
 use super::dates::rfc3339;
 use crate::context::Context;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use rollcall_resources::integration::SinkRecord;
 use rollcall_types::{Message, Record};
@@ -14,6 +15,9 @@ const HEADER_BYTES_MAX: usize = 32 * 1024;
 /// The limit for a batch of several events. It is a common default limit of proxies.
 const BATCH_BYTES_MAX: usize = 1_000_000;
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
+/// Everything except unreserved characters (RFC 3986, 2.3).
+const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ESCAPED_IN_HEADER: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 pub(super) struct Request {
     pub(super) headers: HeaderMap,
@@ -28,7 +32,7 @@ impl Request {
 }
 
 pub(super) fn source(context: &Context) -> String {
-    let segment = |text| percent_encode(text, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte));
+    let segment = |text: &str| utf8_percent_encode(text, ESCAPED_IN_PATH).to_string();
     format!("/rollcall/{}/sinks/{}", segment(&context.cluster_id), segment(&context.name))
 }
 
@@ -40,7 +44,7 @@ pub(super) fn binary(source: &str, record: &SinkRecord) -> Result<Request, Strin
     for (name, value) in attributes(source, record) {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // HTTP binding, 3.1.3.2. It leaves no line break with which a client could inject a header.
-        let text = percent_encode(&text, |byte| byte.is_ascii_graphic() && byte != b'"' && byte != b'%');
+        let text = utf8_percent_encode(&text, ESCAPED_IN_HEADER).to_string();
         let header = HeaderName::try_from(format!("ce-{name}")).map_err(|_| invalid(name))?;
         headers.insert(header, HeaderValue::try_from(text).map_err(|_| invalid(name))?);
     }
@@ -144,16 +148,4 @@ fn detected_type(payload: &[u8]) -> &'static str {
 /// Parses into a value, because only that also checks escapes and limits the depth.
 fn is_json(text: &str) -> bool {
     serde_json::from_str::<Value>(text).is_ok()
-}
-
-fn percent_encode(text: &str, is_literal: impl Fn(u8) -> bool) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if is_literal(byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
 }

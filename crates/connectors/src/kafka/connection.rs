@@ -193,14 +193,13 @@ fn security(settings: KafkaConnectionSettings<'_>, context: &Context) -> Result<
         }
     };
     let Some(tls) = settings.tls else { return Ok(security) };
-    // The client parses the PEM itself, but its errors could quote the key.
-    context.tls_config(tls)?;
+    let tls = context.tls(tls)?;
     let mut config = TlsConfig::new();
-    if let Some(ca) = &tls.ca {
-        config = config.with_ca_cert_pem(context.reveal(ca)?);
+    if let Some(authorities) = tls.authorities {
+        config = config.with_ca_cert_pem(authorities.pem);
     }
-    if let Some((certificate, key)) = tls.certificate.as_ref().zip(tls.key.as_ref()) {
-        config = config.with_client_cert_pem(context.reveal(certificate)?, context.reveal(key)?.into_bytes());
+    if let Some(identity) = tls.identity {
+        config = config.with_client_cert_pem(identity.chain, identity.key.into_bytes());
     }
     Ok(security.with_tls(config))
 }

@@ -1,32 +1,18 @@
-//! Encodes and decodes the packets of a client, and hides the differences between MQTT 3.1.1 and MQTT 5.
+//! Converts between the records of sinks and sources and MQTT packets.
 
 use bytes::{Bytes, BytesMut};
+use rollcall_mqtt_codec::{self as wire, Ack, Frame, QoS as QoS5, Version, v5};
 use rollcall_resources::integration::{MqttNotification, MqttVersion, SinkRecord, SourceRecord};
 use rollcall_types::{MessageProperties, QoS, check_topic_name, is_disallowed_in_mqtt, split_shared};
-use rumqttc::{
-    mqttbytes::{QoS as QoS3, v4},
-    v5::mqttbytes::{Error as Error5, QoS as QoS5, v5},
-};
 
 /// The largest packet that is accepted from the broker, except for a PUBLISH.
 const INCOMING_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// The number of unacknowledged messages that an MQTT 5 broker may send.
 const RECEIVE_MAXIMUM: u16 = 1024;
-/// The largest Remaining Length (MQTT 5.0, 1.5.5).
-const PACKET_BYTES_MAX: usize = 268_435_455;
+const PACKET_BYTES_MAX: usize = wire::PACKET_BYTES_MAX as usize;
 const STRING_BYTES_MAX: usize = 65_535;
-/// `MQTT` with its length, which the protocol level follows.
-const PROTOCOL_NAME_BYTES: usize = 6;
-/// Mosquitto and EMQX take a protocol level with this bit for a bridge.
-const BRIDGE_LEVEL_BIT: u8 = 0x80;
 const STATE_CONNECTED: &str = "1";
 const STATE_DISCONNECTED: &str = "0";
-
-pub(super) const CONNACK_BYTE: u8 = 0x20;
-const PUBACK_BYTE: u8 = 0x40;
-const PUBREC_BYTE: u8 = 0x50;
-pub(super) const PUBCOMP_BYTE: u8 = 0x70;
-pub(super) const PINGREQ: [u8; 2] = [0xC0, 0];
 
 pub(super) enum Incoming {
     ConnAck { code: u8, session_present: bool, limits: Limits },
@@ -90,23 +76,7 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
         return Err(format!("the password is longer than {STRING_BYTES_MAX} bytes"));
     }
     let clean = session_expiry_s.is_none();
-    if version == MqttVersion::V311 {
-        let login = Some(v4::Login { username, password });
-        let last_will = will.map(|MqttNotification { topic, retain }| v4::LastWill {
-            topic,
-            message: STATE_DISCONNECTED.into(),
-            qos: QoS3::AtLeastOnce,
-            retain,
-        });
-        let packet = v4::Connect { keep_alive, clean_session: clean, login, last_will, ..v4::Connect::new(client_id) };
-        let (start, packet) = (out.len(), v4::Packet::Connect(packet));
-        write_3(&packet, PACKET_BYTES_MAX, out)?;
-        if is_bridge {
-            let level = start + header_bytes(&out[start..]) + PROTOCOL_NAME_BYTES;
-            out[level] |= BRIDGE_LEVEL_BIT;
-        }
-        return Ok(());
-    }
+    let limits = if version == MqttVersion::V311 { Limits::new(None) } else { limits };
     let properties = Some(v5::ConnectProperties {
         session_expiry_interval: session_expiry_s,
         receive_maximum: Some(RECEIVE_MAXIMUM),
@@ -120,7 +90,12 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
         retain: retain && limits.supports_retain,
         properties: None,
     });
-    write_5(&v5::Packet::Connect(packet, will, Some(v5::Login { username, password })), PACKET_BYTES_MAX, out)
+    let (start, packet) = (out.len(), v5::Packet::Connect(packet, will, Some(v5::Login { username, password })));
+    wire::encode(wire_version(version), packet, PACKET_BYTES_MAX, out)?;
+    if is_bridge && version == MqttVersion::V311 {
+        wire::mark_as_bridge(&mut out[start..]);
+    }
+    Ok(())
 }
 
 /// A packet has one filter, because some brokers limit their number.
@@ -131,13 +106,8 @@ pub(super) fn subscribe(
     is_bridge: bool,
     out: &mut BytesMut,
 ) -> Result<(), String> {
-    let path = filter.to_owned();
-    if version == MqttVersion::V311 {
-        let filters = vec![v4::SubscribeFilter { path, qos: QoS3::AtLeastOnce }];
-        return write_3(&v4::Packet::Subscribe(v4::Subscribe { pkid, filters }), PACKET_BYTES_MAX, out);
-    }
     let filters = vec![v5::Filter {
-        path,
+        path: filter.to_owned(),
         qos: QoS5::AtLeastOnce,
         nolocal: is_bridge && split_shared(filter).is_none(),
         preserve_retain: true,
@@ -146,21 +116,14 @@ pub(super) fn subscribe(
             false => v5::RetainForwardRule::OnNewSubscribe,
         },
     }];
-    write_5(&v5::Packet::Subscribe(v5::Subscribe { pkid, filters, properties: None }), PACKET_BYTES_MAX, out)
+    let packet = v5::Packet::Subscribe(v5::Subscribe { pkid, filters, properties: None });
+    wire::encode(wire_version(version), packet, PACKET_BYTES_MAX, out)
 }
 
 pub(super) fn unsubscribe(version: MqttVersion, filter: &str, pkid: u16, out: &mut BytesMut) -> Result<(), String> {
     let filters = vec![filter.to_owned()];
-    if version == MqttVersion::V311 {
-        return write_3(&v4::Packet::Unsubscribe(v4::Unsubscribe { pkid, topics: filters }), PACKET_BYTES_MAX, out);
-    }
-    write_5(&v5::Packet::Unsubscribe(v5::Unsubscribe { pkid, filters, properties: None }), PACKET_BYTES_MAX, out)
-}
-
-/// A successful PUBACK, PUBREC or PUBCOMP is the same in both versions.
-pub(super) fn acknowledgement(first_byte: u8, id: u16) -> [u8; 4] {
-    let [high, low] = id.to_be_bytes();
-    [first_byte, 2, high, low]
+    let packet = v5::Packet::Unsubscribe(v5::Unsubscribe { pkid, filters, properties: None });
+    wire::encode(wire_version(version), packet, PACKET_BYTES_MAX, out)
 }
 
 /// A message for the broker.
@@ -208,13 +171,9 @@ pub(super) fn publish(
 ) -> Result<(), String> {
     let Outgoing { topic, payload, retain, properties } = message;
     let retain = retain && limits.supports_retain;
-    if version == MqttVersion::V311 {
-        let packet = v4::Publish { dup: false, qos: QoS3::AtLeastOnce, retain, topic, pkid, payload };
-        return write_3(&v4::Packet::Publish(packet), limits.packet_bytes, out);
-    }
     let qos = if limits.supports_qos_1 { QoS5::AtLeastOnce } else { QoS5::AtMostOnce };
     let packet = v5::Publish { dup: false, qos, retain, topic: topic.into(), pkid, payload, properties };
-    write_5(&v5::Packet::Publish(packet), limits.packet_bytes, out)
+    wire::encode(wire_version(version), v5::Packet::Publish(packet), limits.packet_bytes, out)
 }
 
 fn publish_properties(record: &SinkRecord, expiry_s: Option<u32>) -> Result<v5::PublishProperties, String> {
@@ -258,82 +217,47 @@ fn check_string(what: &str, text: &str) -> Result<(), String> {
     }
 }
 
-fn write_3(packet: &v4::Packet, limit: usize, out: &mut BytesMut) -> Result<(), String> {
-    check_size(packet.size(), limit)?;
-    packet.write(out, limit).map(drop).map_err(|error| error.to_string())
+fn wire_version(version: MqttVersion) -> Version {
+    if version == MqttVersion::V311 { Version::V311 } else { Version::V5 }
 }
 
-fn write_5(packet: &v5::Packet, limit: usize, out: &mut BytesMut) -> Result<(), String> {
-    check_size(packet.size(), limit)?;
-    packet.write(out, None).map(drop).map_err(|error| error.to_string())
-}
-
-fn check_size(bytes: usize, limit: usize) -> Result<(), String> {
-    if bytes > limit { Err(format!("the packet has {bytes} bytes, but the broker's limit is {limit}")) } else { Ok(()) }
-}
-
-/// Removes the first packet from the input, if it is complete. Reason codes are read here, because the library fails on
-/// codes that brokers do send, such as 0x95 in PUBACK, and on the short forms of DISCONNECT.
+/// Removes the first packet from the input, if it is complete.
 pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Option<Incoming>, String> {
-    // The connection bounds these packets with `discard_excess`.
-    let is_bounded = input.first().is_some_and(|first| *first >> 4 == 3);
-    let mut frame = match v5::check(input.iter(), (!is_bounded).then_some(INCOMING_BYTES_MAX)) {
-        Ok(header) => input.split_to(header.frame_length()),
-        Err(Error5::InsufficientBytes(_)) => return Ok(None),
-        Err(error) => return Err(error.to_string()),
-    };
-    let packet = match (frame[0] >> 4, &frame[header_bytes(&frame)..]) {
-        (2, &[flags, code, ..]) => {
-            let limits = if code == 0 && version == MqttVersion::V5 { limits(&mut frame)? } else { Limits::new(None) };
-            Incoming::ConnAck { code, session_present: flags & 1 == 1, limits }
-        }
-        (3, _) => Incoming::Publish(Box::new(delivery(version, &mut frame)?)),
-        (4, &[high, low, ref rest @ ..]) => {
-            Incoming::PubAck { id: u16::from_be_bytes([high, low]), code: rest.first().copied().unwrap_or(0) }
-        }
-        (6, &[high, low, ..]) => Incoming::PubRel(u16::from_be_bytes([high, low])),
-        (9, &[high, low, .., code]) => Incoming::SubAck { id: u16::from_be_bytes([high, low]), code },
-        (11, &[high, low, ..]) => Incoming::UnsubAck(u16::from_be_bytes([high, low])),
-        (13, _) => Incoming::PingResp,
-        (14, body) => Incoming::Disconnect(body.first().copied().unwrap_or(0)),
-        (kind, _) => return Err(format!("unexpected packet of type {kind}")),
-    };
-    Ok(Some(packet))
-}
-
-/// Returns the size of a complete packet's fixed header.
-fn header_bytes(packet: &[u8]) -> usize {
-    2 + packet[1..].iter().take_while(|byte| **byte >= 0x80).count()
-}
-
-fn limits(frame: &mut BytesMut) -> Result<Limits, String> {
-    match v5::Packet::read(frame, None).map_err(|error| error.to_string())? {
-        v5::Packet::ConnAck(connack) => Ok(Limits::new(connack.properties.as_ref())),
-        _ => Err("expected CONNACK".to_owned()),
-    }
-}
-
-fn delivery(version: MqttVersion, frame: &mut BytesMut) -> Result<Delivery, String> {
-    let (duplicate, retain) = (frame[0] & 0b1000 != 0, frame[0] & 1 != 0);
-    let (qos, response) = match (frame[0] >> 1) & 0b11 {
-        0 => (QoS::AtMostOnce, None),
-        1 => (QoS::AtLeastOnce, Some(PUBACK_BYTE)),
-        // A session that another bridge has left behind can have QoS 2 subscriptions and messages.
-        2 => (QoS::AtLeastOnce, Some(PUBREC_BYTE)),
-        _ => return Err("PUBLISH with QoS 3".to_owned()),
-    };
+    // The connection bounds a PUBLISH with `discard_excess`.
+    let bytes_max = if wire::starts_with_publish(input) { wire::PACKET_BYTES_MAX } else { INCOMING_BYTES_MAX };
+    let Some(frame) = Frame::take(input, bytes_max)? else { return Ok(None) };
     // The cut may be inside the properties, so they count as payload.
-    let is_shortened = frame.len() > super::oversized::KEPT_BYTES_MAX;
-    let (id, topic, payload, properties) = if version == MqttVersion::V311 || is_shortened {
-        let packet = v4::Packet::read(frame, PACKET_BYTES_MAX).map_err(|error| error.to_string())?;
-        let v4::Packet::Publish(publish) = packet else { return Err("expected PUBLISH".to_owned()) };
-        (publish.pkid, publish.topic, publish.payload, v5::PublishProperties::default())
-    } else {
-        let packet = v5::Packet::read(frame, None).map_err(|error| error.to_string())?;
-        let v5::Packet::Publish(publish) = packet else { return Err("expected PUBLISH".to_owned()) };
-        let topic = String::from_utf8(publish.topic.to_vec()).map_err(|_| "the topic is not UTF-8")?;
-        (publish.pkid, topic, publish.payload, publish.properties.unwrap_or_default())
+    let is_shortened = frame.size() > super::oversized::KEPT_BYTES_MAX;
+    let version = if is_shortened { Version::V311 } else { wire_version(version) };
+    Ok(Some(match wire::decode(version, frame)? {
+        wire::Incoming::ConnAck { reason, session_present, properties } => {
+            Incoming::ConnAck { code: reason.code, session_present, limits: Limits::new(properties.as_deref()) }
+        }
+        wire::Incoming::Publish(publish) => Incoming::Publish(Box::new(delivery(*publish)?)),
+        wire::Incoming::PubAck { id, reason } => Incoming::PubAck { id, code: reason.code },
+        wire::Incoming::PubRel(id) => Incoming::PubRel(id),
+        wire::Incoming::SubAck(ack) => {
+            Incoming::SubAck { id: ack.id, code: *ack.codes.last().ok_or("SUBACK without a reason code")? }
+        }
+        wire::Incoming::UnsubAck(id) => Incoming::UnsubAck(id),
+        wire::Incoming::PingResp => Incoming::PingResp,
+        wire::Incoming::Disconnect(reason) => Incoming::Disconnect(reason.code),
+        wire::Incoming::PubRec { .. } | wire::Incoming::PubComp { .. } => {
+            return Err("unexpected acknowledgement for QoS 2".to_owned());
+        }
+    }))
+}
+
+fn delivery(publish: v5::Publish) -> Result<Delivery, String> {
+    let v5::Publish { dup: duplicate, qos, retain, topic, pkid, payload, properties } = publish;
+    let (qos, response) = match qos {
+        QoS5::AtMostOnce => (QoS::AtMostOnce, None),
+        QoS5::AtLeastOnce => (QoS::AtLeastOnce, Some(Ack::Acknowledge)),
+        // A session that another bridge has left behind can have QoS 2 subscriptions and messages.
+        QoS5::ExactlyOnce => (QoS::AtLeastOnce, Some(Ack::Received)),
     };
+    let topic = String::from_utf8(topic.to_vec()).map_err(|_| "the topic is not UTF-8")?;
+    let properties = properties.unwrap_or_default();
     let properties = MessageProperties {
         utf8_payload: properties.payload_format_indicator == Some(1),
         expiry_s: properties.message_expiry_interval,
@@ -351,5 +275,5 @@ fn delivery(version: MqttVersion, frame: &mut BytesMut) -> Result<Delivery, Stri
         properties,
         offset: None,
     };
-    Ok(Delivery { acknowledgement: response.map(|first_byte| acknowledgement(first_byte, id)), duplicate, record })
+    Ok(Delivery { acknowledgement: response.map(|kind| wire::ack(kind, pkid)), duplicate, record })
 }

@@ -1,7 +1,7 @@
 //! One connection to a broker: the handshake, and buffered reading and writing.
 
 use super::{
-    codec::{self, CONNACK_BYTE, Connect, Incoming, Limits},
+    codec::{self, Connect, Incoming, Limits},
     oversized::discard_excess,
     reason,
 };
@@ -10,6 +10,7 @@ use crate::{
     dial::{Socket, dial, explain},
 };
 use bytes::BytesMut;
+use rollcall_mqtt_codec::CONNACK_BYTE;
 use rollcall_resources::integration::{ConnectorError, MqttConnectionSettings, MqttVersion};
 use std::{fmt::Display, future::pending, io, time::Duration};
 use tokio::{

@@ -2,12 +2,13 @@
 //! packet for its consumer.
 
 use super::{
-    codec::{self, Delivery, Incoming, Limits, Outgoing, PINGREQ},
+    codec::{self, Delivery, Incoming, Limits, Outgoing},
     connection::{Connection, Peer},
     reason,
 };
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use rollcall_mqtt_codec::{Ack, PINGREQ, ack};
 use rollcall_resources::integration::ConnectorError;
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -167,7 +168,7 @@ impl State {
             }
             Incoming::PubAck { id, code } if self.unacknowledged.remove(&id) => self.pubacks.push((id, code)),
             Incoming::PubRel(id) => {
-                self.output.extend_from_slice(&codec::acknowledgement(codec::PUBCOMP_BYTE, id));
+                self.output.extend_from_slice(&ack(Ack::Complete, id));
                 // It extends no wait, so a broker that never reads these responses still times out.
                 return Ok(());
             }

@@ -17,7 +17,7 @@ use tonic::{
     Request, Streaming,
     client::Grpc,
     codegen::http::uri::PathAndQuery,
-    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
+    transport::{Channel, ClientTlsConfig, Endpoint, Identity},
 };
 use tonic_prost::ProstCodec;
 
@@ -256,14 +256,10 @@ fn path(method: &str) -> Result<PathAndQuery, Failure> {
 }
 
 fn tls_config(tls: &TlsSettings, context: &Context) -> Result<ClientTlsConfig, ConnectorError> {
-    // Tonic parses the PEM itself, but its errors do not name the field.
-    context.tls_config(tls)?;
-    let config = match &tls.ca {
-        Some(ca) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(context.reveal(ca)?)),
-        None => ClientTlsConfig::new().trust_anchors(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
-    };
-    let Some((certificate, key)) = tls.certificate.as_ref().zip(tls.key.as_ref()) else { return Ok(config) };
-    Ok(config.identity(Identity::from_pem(context.reveal(certificate)?, context.reveal(key)?)))
+    let tls = context.tls(tls)?;
+    let config = ClientTlsConfig::new().trust_anchors(tls.trust_anchors);
+    let Some(identity) = tls.identity else { return Ok(config) };
+    Ok(config.identity(Identity::from_pem(identity.chain, identity.key)))
 }
 
 fn connect_failure(settings: RocketMqConnectionSettings<'_>, mut failure: Failure) -> ConnectorError {

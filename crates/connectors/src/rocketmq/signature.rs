@@ -2,9 +2,7 @@
 
 use hmac::{Hmac, Mac as _};
 use sha1::Sha1;
-use std::time::{SystemTime, UNIX_EPOCH};
-
-const SECONDS_PER_DAY: u64 = 86_400;
+use time::UtcDateTime;
 
 #[derive(Clone)]
 pub(super) struct Signer {
@@ -26,19 +24,7 @@ impl Signer {
 
 /// Returns the current time in UTC, such as `20260131T235959Z`.
 pub(super) fn date_time() -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (mut days, seconds) = (now / SECONDS_PER_DAY, now % SECONDS_PER_DAY);
-    let (mut year, mut month) = (1970_u64, 1);
-    loop {
-        let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-        let length = match month {
-            2 => 28 + u64::from(is_leap),
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        let Some(rest) = days.checked_sub(length) else { break };
-        days = rest;
-        (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
-    }
-    format!("{year}{month:02}{:02}T{:02}{:02}{:02}Z", days + 1, seconds / 3600, seconds / 60 % 60, seconds % 60)
+    let now = UtcDateTime::now();
+    let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.as_hms());
+    format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }
