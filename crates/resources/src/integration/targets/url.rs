@@ -5,7 +5,7 @@ use crate::{
     integration::{TlsSettings, redaction::HIDDEN_PATH},
 };
 use serde_json::Value;
-use std::net::Ipv6Addr;
+use url::{Host, ParseError, Url};
 
 const URL_BYTES_MAX: usize = 4096;
 
@@ -43,6 +43,7 @@ impl TargetUrl {
             Some("s") => true,
             _ => return Err(invalid(&format!("must start with {plain}:// or {plain}s://"))),
         };
+        // The library would normalize the path, which may be a template.
         let rest = rest.split_once('?').map_or(rest, |(rest, _query)| rest);
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if authority.contains("${") {
@@ -51,12 +52,8 @@ impl TargetUrl {
         if authority.contains('@') {
             return Err(invalid("must not contain credentials: use the fields username and password"));
         }
-        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-            Some((host, port)) => (host, parse_port(port).ok_or_else(|| invalid("the port must be from 1 to 65535"))?),
-            None => (authority, if tls { tls_port } else { plain_port }),
-        };
-        let host = normalize_host(host)
-            .ok_or_else(|| invalid("expected a host name, an IPv4 address, or an IPv6 address in brackets"))?;
+        let (host, port) = parse_authority(authority).map_err(invalid)?;
+        let port = port.unwrap_or(if tls { tls_port } else { plain_port });
         Ok(TargetUrl { tls, host, port, path: path.to_owned() })
     }
 
@@ -87,14 +84,54 @@ pub(super) fn tls_schema((plain, ..): Scheme) -> Value {
     schema
 }
 
-fn parse_port(text: &str) -> Option<u16> {
-    text.parse().ok().filter(|port| *port != 0 && !text.starts_with('+'))
+fn parse_authority(authority: &str) -> Result<(String, Option<u16>), &'static str> {
+    const INVALID_HOST: &str = "expected a host name, an IPv4 address, or an IPv6 address in brackets";
+    const INVALID_PORT: &str = "the port must be from 1 to 65535";
+    let lacks_brackets = !authority.starts_with('[') && authority.matches(':').count() > 1;
+    // With the scheme `http`, the library would rewrite or reject stored hosts such as `127.1` and `node.1`.
+    let url = match Url::parse(&format!("tcp://{authority}")) {
+        Ok(url) if url.port() == Some(0) || authority.ends_with(':') => return Err(INVALID_PORT),
+        Ok(url) => url,
+        Err(ParseError::InvalidPort) if !lacks_brackets => return Err(INVALID_PORT),
+        Err(_) => return Err(INVALID_HOST),
+    };
+    let is_name = |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+    match url.host() {
+        Some(Host::Ipv6(address)) => Ok((address.to_string(), url.port())),
+        Some(Host::Domain(host)) if !host.is_empty() && is_name(host) => Ok((host.to_ascii_lowercase(), url.port())),
+        _ => Err(INVALID_HOST),
+    }
 }
 
-fn normalize_host(host: &str) -> Option<String> {
-    if let Some(inner) = host.strip_prefix('[') {
-        return Some(inner.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?.to_string());
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HTTP: Scheme = ("http", 80, 443);
+
+    #[test]
+    fn stored_urls_keep_their_address_and_path() {
+        for (url, address, path) in [
+            ("HTTPS://My_Host.", "my_host.:443", ""),
+            ("http://127.0.0.1:000081?a=/b", "127.0.0.1:81", ""),
+            ("http://127.1/", "127.1:80", "/"),
+            ("http://node.1/a/../${topic}", "node.1:80", "/a/../${topic}"),
+            ("https://xn--a..b:80", "xn--a..b:80", ""),
+            ("http://[::FFFF:7f00:1]:65535", "[::ffff:127.0.0.1]:65535", ""),
+            ("http://[1:2:3:4:5:6:7::]", "[1:2:3:4:5:6:7:0]:80", ""),
+        ] {
+            let parsed = TargetUrl::parse(url, HTTP).unwrap();
+            assert_eq!((parsed.address().as_str(), parsed.path.as_str()), (address, path), "{url}");
+        }
     }
-    let is_name = !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
-    is_name.then(|| host.to_ascii_lowercase())
+
+    #[test]
+    fn an_invalid_port_or_host_is_named() {
+        for authority in ["a:", "a:0", "a:+1", "a:65536", "a:x", "[::1]:"] {
+            assert!(parse_authority(authority).unwrap_err().contains("port"), "{authority}");
+        }
+        for authority in ["", ":1", "::1", "fe80::1", "[a]", "a%41", "a,b"] {
+            assert!(parse_authority(authority).unwrap_err().contains("host"), "{authority}");
+        }
+    }
 }
