@@ -2,29 +2,42 @@
 //! `rollcall_client::http`.
 
 use crate::port::Port;
+use rollcall_outbound_tls::ClientTls;
 use rollcall_terminal::failure::Failure;
-use std::{io::ErrorKind, time::Duration};
-use ureq::{Agent, config::ConfigBuilder, typestate::AgentScope};
+use std::{io::ErrorKind, path::Path, time::Duration};
+use ureq::{
+    Agent,
+    config::ConfigBuilder,
+    tls::{Certificate, RootCerts, TlsConfig},
+    typestate::AgentScope,
+};
 
 /// Returns a client with a total timeout per request. The base URL must include its scheme.
-pub(crate) fn agent(url: &str, within: Duration) -> Result<Agent, Failure> {
-    build_agent(url, |config| config.timeout_global(Some(within)))
+pub(crate) fn agent(url: &str, ca_file: Option<&Path>, within: Duration) -> Result<Agent, Failure> {
+    build_agent(url, ca_file, |config| config.timeout_global(Some(within)))
 }
 
 /// Returns a client for streamed responses. It times out only if no data arrives for the duration given as `silence`.
-pub(crate) fn streaming(url: &str, silence: Duration) -> Result<Agent, Failure> {
-    build_agent(url, |config| config.timeout_connect(Some(silence)).timeout_per_read(Some(silence)))
+pub(crate) fn streaming(url: &str, ca_file: Option<&Path>, silence: Duration) -> Result<Agent, Failure> {
+    build_agent(url, ca_file, |config| config.timeout_connect(Some(silence)).timeout_per_read(Some(silence)))
 }
 
 fn build_agent(
     url: &str,
+    ca_file: Option<&Path>,
     timeouts: impl FnOnce(ConfigBuilder<AgentScope>) -> ConfigBuilder<AgentScope>,
 ) -> Result<Agent, Failure> {
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(Failure::new(format!("--url must begin with http:// or https://, not {url:?}")));
     }
     // Ignore proxy settings: cluster nodes are contacted directly, and the demo's nodes are on loopback.
-    let config = Agent::config_builder().http_status_as_error(false).proxy(None).max_redirects(0);
+    let mut config = Agent::config_builder().http_status_as_error(false).proxy(None).max_redirects(0);
+    if url.starts_with("https://")
+        && let Some(authorities) = ClientTls::from_ca_file("--ca-file", ca_file)?.authorities
+    {
+        let roots = RootCerts::from(authorities.der.iter().map(|der| Certificate::from_der(der).to_owned()));
+        config = config.tls_config(TlsConfig::builder().root_certs(roots).build());
+    }
     Ok(timeouts(config).build().into())
 }
 
@@ -40,9 +53,7 @@ pub(crate) fn describe_error(error: &ureq::Error, port: Port) -> String {
         }
         ureq::Error::Timeout(_) => return format!("{text}; the node did not respond in time"),
         _ if text.contains("UnknownIssuer") => {
-            return format!(
-                "{text}; this command trusts only public certificate authorities; use a plain HTTP listener on loopback, or curl --cacert"
-            );
+            return format!("{text}; the server's certificate is not signed by a trusted authority; use --ca-file");
         }
         _ if text.contains("corrupt message") => "this port does not use TLS, so use http://; ",
         // A TLS listener responds to plain HTTP with an alert.

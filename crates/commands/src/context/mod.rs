@@ -7,6 +7,7 @@ pub(crate) use target::{HttpLoginArguments, LoginArguments, Target};
 
 use crate::{mqtt_address::Address, port::Port};
 use clap::{Args, Subcommand};
+use rollcall_outbound_tls::ClientTls;
 use rollcall_terminal::{failure::Failure, output};
 use rollcall_text_files::read_secret_file;
 use serde_json::{Value, json};
@@ -70,6 +71,10 @@ pub struct SetArguments {
     /// A node's MQTT address, for `pub` and `sub`.
     #[arg(long, value_name = "URL")]
     mqtt_url: Option<String>,
+    /// PEM file with the certificate authorities to trust for these addresses, instead of the public ones. Its path is
+    /// saved.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<String>,
     /// User name. Changing it removes the saved password.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
@@ -144,6 +149,7 @@ fn changed(before: Option<&Context>, arguments: &SetArguments) -> Result<Context
         }
         set(field, if needs_defaults { Some(port.default_url().to_owned()) } else { url.clone() });
     }
+    set(&mut context.ca_file, arguments.ca_file.as_deref().map(checked_ca_file).transpose()?);
     if arguments.user.is_some() && arguments.user != context.user {
         context.password = None;
     }
@@ -154,6 +160,16 @@ fn changed(before: Option<&Context>, arguments: &SetArguments) -> Result<Context
         return Err(Failure::new("a password needs a user; add --user"));
     }
     Ok(context)
+}
+
+/// Returns the absolute path of a valid CA file. Links are not resolved, because a rotation may replace them.
+fn checked_ca_file(file: &str) -> Result<String, String> {
+    if file.is_empty() {
+        return Ok(String::new());
+    }
+    ClientTls::from_ca_file("--ca-file", Some(Path::new(file)))?;
+    let path = std::path::absolute(file).map_err(|error| format!("cannot use --ca-file {file}: {error}"))?;
+    path.into_os_string().into_string().map_err(|_| format!("cannot save --ca-file {file}: its path is not UTF-8"))
 }
 
 fn check_url(port: Port, url: &str) -> Result<(), String> {
@@ -178,7 +194,7 @@ fn print<'a>(
     format: &FormatArguments,
 ) -> Result<(), Failure> {
     let described = contexts.map(|(name, context)| {
-        json!({
+        let mut described = json!({
             "name": name,
             "current": store.current.as_ref() == Some(name),
             "admin_url": context.admin_url,
@@ -187,13 +203,24 @@ fn print<'a>(
             "user": context.user,
             "has_password": context.password.is_some(),
             "has_token": context.token.is_some(),
-        })
+        });
+        if let Some(file) = &context.ca_file {
+            described["ca_file"] = file.as_str().into();
+        }
+        described
     });
     let described: Vec<Value> = described.collect();
     if format.json {
         return described.iter().try_for_each(output::json);
     }
-    output::print(output::table(&HEADER, &described.iter().map(row).collect::<Vec<_>>(), &mut Vec::new(), true))
+    let (mut header, mut rows) = (HEADER.to_vec(), described.iter().map(row).collect::<Vec<_>>());
+    if described.iter().any(|context| context["ca_file"].is_string()) {
+        header.push("ca file");
+        for (cells, context) in rows.iter_mut().zip(&described) {
+            cells.push(context["ca_file"].as_str().unwrap_or("-").to_owned());
+        }
+    }
+    output::print(output::table(&header, &rows, &mut Vec::new(), true))
 }
 
 fn row(context: &Value) -> Vec<String> {

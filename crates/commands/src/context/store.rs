@@ -27,9 +27,15 @@ pub(super) struct Context {
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
     pub(super) token: Option<String>,
+    /// An absolute path.
+    pub(super) ca_file: Option<String>,
 }
 
 impl Context {
+    pub(super) fn has_url(&self, port: Port, url: &str) -> bool {
+        self.url(port).is_some_and(|own| own.trim_end_matches('/') == url.trim_end_matches('/'))
+    }
+
     pub(super) fn url(&self, port: Port) -> Option<&str> {
         match port {
             Port::Admin => self.admin_url.as_deref(),

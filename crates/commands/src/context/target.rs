@@ -6,7 +6,12 @@ use crate::port::Port;
 use clap::Args;
 use rollcall_client::http::basic;
 use rollcall_terminal::{account::AccountArguments, failure::Failure};
-use std::env;
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
+
+const CA_FILE_VARIABLE: &str = "ROLLCALL_CA_FILE";
 
 #[derive(Args, Debug)]
 pub(crate) struct LoginArguments {
@@ -24,11 +29,16 @@ pub(crate) struct HttpLoginArguments {
     /// API token, used instead of a user. Prefer the environment variable: other users can read a command line.
     #[arg(long, value_name = "TOKEN", env = "ROLLCALL_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    /// PEM file with the certificate authorities to trust for HTTPS, instead of the public ones. By default the
+    /// context's.
+    #[arg(long, value_name = "FILE", env = CA_FILE_VARIABLE)]
+    pub(crate) ca_file: Option<PathBuf>,
 }
 
 /// An address with the credentials that may be sent to it. It has no `Debug`, because it holds secrets.
 pub(crate) struct Target {
     pub(crate) url: String,
+    pub(crate) ca_file: Option<PathBuf>,
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
     token: Option<String>,
@@ -37,6 +47,7 @@ pub(crate) struct Target {
 /// The values of flags and environment variables.
 #[derive(Default)]
 struct Given {
+    ca_file: Option<PathBuf>,
     url: Option<String>,
     user: Option<String>,
     password: Option<String>,
@@ -44,17 +55,30 @@ struct Given {
 }
 
 impl LoginArguments {
-    pub(crate) fn target(&self, port: Port, url: Option<&str>) -> Result<Target, Failure> {
-        self.resolve(port, url, None)
+    pub(crate) fn target(&self, port: Port, url: Option<&str>, ca_file: Option<&Path>) -> Result<Target, Failure> {
+        // The flag of `pub` and `sub` has a variable of its own, which takes precedence.
+        let general = env::var_os(CA_FILE_VARIABLE).filter(|file| !file.is_empty()).map(PathBuf::from);
+        self.resolve(port, url, None, ca_file.map(Path::to_path_buf).or(general))
     }
 
-    fn resolve(&self, port: Port, url: Option<&str>, token: Option<&str>) -> Result<Target, Failure> {
-        let mut given = Given { url: url.map(str::to_owned), token: token.map(str::to_owned), ..Given::default() };
+    fn resolve(
+        &self,
+        port: Port,
+        url: Option<&str>,
+        token: Option<&str>,
+        ca_file: Option<PathBuf>,
+    ) -> Result<Target, Failure> {
+        let mut given =
+            Given { ca_file, url: url.map(str::to_owned), token: token.map(str::to_owned), ..Given::default() };
         if token.is_none() && self.account.user.is_some() {
             (given.user, given.password) = (self.account.user.clone(), self.account.read_password()?);
         }
         // A command that names everything does not depend on the file, so a damaged file cannot stop it.
-        if url.is_some() && self.context.is_none() && (given.token.is_some() || given.password.is_some()) {
+        if let Some(url) = url
+            && self.context.is_none()
+            && (given.token.is_some() || given.password.is_some())
+        {
+            given.ca_file = given.ca_file.or_else(|| saved_ca_file(port, url));
             return combine(port, given, None);
         }
         let store = Store::load()?;
@@ -74,7 +98,7 @@ impl HttpLoginArguments {
         let prefers_user =
             is_flag(&self.login.account.user, "ROLLCALL_USER") && !is_flag(&self.token, "ROLLCALL_TOKEN");
         let token = self.token.as_deref().map(str::trim).filter(|token| !token.is_empty() && !prefers_user);
-        self.login.resolve(port, url, token)
+        self.login.resolve(port, url, token, self.ca_file.clone())
     }
 }
 
@@ -88,8 +112,18 @@ impl Target {
     }
 }
 
+/// Returns the CA file of the current context, if that is readable and has this TLS address.
+fn saved_ca_file(port: Port, url: &str) -> Option<PathBuf> {
+    if !url.starts_with("https://") && !url.starts_with("mqtts://") {
+        return None;
+    }
+    let store = Store::load().ok()?;
+    let context = store.contexts.get(store.current.as_ref()?).filter(|context| context.has_url(port, url))?;
+    context.ca_file.as_ref().map(PathBuf::from)
+}
+
 fn combine(port: Port, given: Given, context: Option<(&str, &Context)>) -> Result<Target, Failure> {
-    let Given { url, user, password, token } = given;
+    let Given { ca_file, url, user, password, token } = given;
     let url = match (url, context) {
         (Some(url), _) => url,
         (None, None) => port.default_url().to_owned(),
@@ -99,11 +133,11 @@ fn combine(port: Port, given: Given, context: Option<(&str, &Context)>) -> Resul
             format!("context {name:?} has no address for this command; use --url, or `rollcall context set {name} {option} URL`")
         })?,
     };
-    let mut target = Target { url, user, password, token };
-    let is_own = |own: &str| own.trim_end_matches('/') == target.url.trim_end_matches('/');
-    let Some((_, saved)) = context.filter(|(_, context)| context.url(port).is_some_and(is_own)) else {
+    let mut target = Target { url, ca_file, user, password, token };
+    let Some((_, saved)) = context.filter(|(_, context)| context.has_url(port, &target.url)) else {
         return Ok(target);
     };
+    target.ca_file = target.ca_file.or_else(|| saved.ca_file.as_ref().map(PathBuf::from));
     if target.token.is_none() && target.user.is_none() && target.password.is_none() && port != Port::Mqtt {
         target.token.clone_from(&saved.token);
     }

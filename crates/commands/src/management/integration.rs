@@ -212,7 +212,7 @@ pub fn sources(command: &SourcesCommand) -> Result<(), Failure> {
 }
 
 fn test_connection(kind: &str, arguments: &ConnectionTestArguments) -> Result<(), Failure> {
-    let api = Api::with_agent(&arguments.api, |url| web_client::agent(url, CONNECTION_TEST_TIMEOUT))?;
+    let api = Api::with_agent(&arguments.api, |url, ca_file| web_client::agent(url, ca_file, CONNECTION_TEST_TIMEOUT))?;
     let path = format!("{kind}/{}", encode_segment(&arguments.name));
     let body = match &arguments.file {
         Some(file) => json_file::read_with_text(file)?.1,

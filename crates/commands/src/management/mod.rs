@@ -154,15 +154,17 @@ fn drain_result(name: &str, undo: bool, is_leaving: bool) -> String {
 }
 
 /// Returns the `Authorization` value for `--as-node`, derived from the cluster secret in this configuration file.
-fn node_authorization(file: &Path, url: &str) -> Result<String, Failure> {
+fn node_authorization(file: &Path, url: &str, ca_file: Option<&Path>) -> Result<String, Failure> {
     let config = config_file::load(Some(file))?.config;
     let secret = config.cluster.secret.as_ref().ok_or_else(|| {
         Failure::new(format!("{}: cluster.secret is not set, but --as-node needs it to authenticate", file.display()))
     })?;
     // During a rotation, the file can have a new secret that the running node does not know yet.
     if !config.cluster.accepted_secrets.is_empty() {
-        let (agent, target) =
-            (web_client::agent(url, REQUEST_TIMEOUT)?, format!("{}/api/v1/cluster", url.trim_end_matches('/')));
+        let (agent, target) = (
+            web_client::agent(url, ca_file, REQUEST_TIMEOUT)?,
+            format!("{}/api/v1/cluster", url.trim_end_matches('/')),
+        );
         for proof in config.cluster.secrets().map(rollcall_admission::prove_secret) {
             if !agent.get(&target).header("Authorization", &proof).call().is_ok_and(|response| response.status() == 401)
             {
@@ -191,31 +193,32 @@ struct Api {
 
 impl Api {
     fn new(arguments: &ManagementArguments) -> Result<Api, Failure> {
-        Api::with_agent(arguments, |url| web_client::agent(url, REQUEST_TIMEOUT))
+        Api::with_agent(arguments, |url, ca_file| web_client::agent(url, ca_file, REQUEST_TIMEOUT))
     }
 
     /// Returns a client for transfers that take longer than the normal request timeout.
     fn streaming(arguments: &ManagementArguments, idle_timeout: Duration) -> Result<Api, Failure> {
-        Api::with_agent(arguments, |url| web_client::streaming(url, idle_timeout))
+        Api::with_agent(arguments, |url, ca_file| web_client::streaming(url, ca_file, idle_timeout))
     }
 
     fn with_agent(
         arguments: &ManagementArguments,
-        agent: impl FnOnce(&str) -> Result<Agent, Failure>,
+        agent: impl FnOnce(&str, Option<&Path>) -> Result<Agent, Failure>,
     ) -> Result<Api, Failure> {
         let given = arguments.url.as_deref();
-        let (url, authorization) = match &arguments.as_node {
+        let (url, authorization, ca_file) = match &arguments.as_node {
             // The context is ignored: it may point to another machine, which must not receive this proof.
             Some(file) => {
                 let url = given.unwrap_or(Port::Admin.default_url());
-                (url.to_owned(), Some(node_authorization(file, url)?))
+                let ca_file = arguments.login.ca_file.clone();
+                (url.to_owned(), Some(node_authorization(file, url, ca_file.as_deref())?), ca_file)
             }
             None => {
                 let target = arguments.login.target(Port::Admin, given)?;
-                (target.url.clone(), target.authorization())
+                (target.url.clone(), target.authorization(), target.ca_file)
             }
         };
-        let (agent, url) = (agent(&url)?, url.trim_end_matches('/').to_owned());
+        let (agent, url) = (agent(&url, ca_file.as_deref())?, url.trim_end_matches('/').to_owned());
         Ok(Api { agent, base: format!("{url}/api/v1"), url, authorization })
     }
 

@@ -28,7 +28,8 @@ pub(crate) struct ConnectArguments {
     /// MQTT version.
     #[arg(long, value_enum, value_name = "VERSION", default_value = "5")]
     pub(super) protocol: Protocol,
-    /// PEM file with the certificate authorities to trust for mqtts://, instead of the public ones.
+    /// PEM file with the certificate authorities to trust for mqtts://, instead of the public ones. By default
+    /// `ROLLCALL_CA_FILE`, or the context's.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_MQTT_CA_FILE")]
     pub(super) ca_file: Option<PathBuf>,
 }
@@ -124,7 +125,7 @@ fn topic(text: &str) -> Result<String, String> {
 }
 
 pub(super) fn filter(text: &str) -> Result<String, String> {
-    if !rumqttc::valid_filter(text) {
+    if !rollcall_mqtt_codec::valid_filter(text) {
         return Err("a filter must not be empty, a wildcard must be a whole level, and # must be last".to_owned());
     }
     field(text)

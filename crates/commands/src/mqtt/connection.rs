@@ -8,8 +8,8 @@ use super::{
 use crate::mqtt_address::Address;
 use crate::port::Port;
 use bytes::BytesMut;
+use rollcall_mqtt_codec::{self as wire, CONNACK_BYTE, v5};
 use rollcall_terminal::failure::Failure;
-use rumqttc::v5::mqttbytes::v5;
 use std::{
     hash::{BuildHasher, RandomState},
     io::ErrorKind,
@@ -22,7 +22,6 @@ const PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait for the server to close the connection after DISCONNECT.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_BYTES_MAX: usize = 16 * 1024;
-const CONNACK_BYTE: u8 = 0x20;
 const TLS_ALERT_BYTE: u8 = 0x15;
 const CLOSED: &str = "the server closed the connection";
 
@@ -41,7 +40,7 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects with a clean session.
     pub(super) fn open(arguments: &ConnectArguments, timeout: Duration) -> Result<Connection, Failure> {
-        let target = arguments.login.target(Port::Mqtt, arguments.url.as_deref())?;
+        let target = arguments.login.target(Port::Mqtt, arguments.url.as_deref(), arguments.ca_file.as_deref())?;
         let address = Address::parse(&target.url).map_err(|why| format!("--url: {why}"))?;
         let failed = |why| Failure::new(format!("cannot connect to {}: {why}", target.url));
         let advice = Advice {
@@ -50,7 +49,7 @@ impl Connection {
             ca_option: "--ca-file",
             user_option: "--user",
         };
-        let socket = Socket::open(&address, arguments.ca_file.as_deref(), advice, timeout).map_err(failed)?;
+        let socket = Socket::open(&address, target.ca_file.as_deref(), advice, timeout).map_err(failed)?;
         let login = target.user.as_ref().map(|user| v5::Login::new(user, target.password.clone().unwrap_or_default()));
         Connection::over(socket, arguments.protocol, arguments.client_id.clone(), login, timeout).map_err(failed)
     }
@@ -132,7 +131,7 @@ impl Connection {
                 return Err("the server stopped responding".to_owned());
             }
             if now >= self.last_ping + ping_interval {
-                self.send(&codec::PINGREQ)?;
+                self.send(&wire::PINGREQ)?;
                 self.last_ping = now;
                 self.silent_since.get_or_insert(now);
             }
@@ -161,7 +160,7 @@ impl Connection {
     /// could discard the last packets.
     pub(super) fn close(mut self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
-        let mut result = self.send(&codec::DISCONNECT);
+        let mut result = self.send(&wire::DISCONNECT);
         while result.is_ok() && Instant::now() < deadline {
             self.buffer.clear();
             result = self.fill(deadline);

@@ -2,14 +2,14 @@
 
 use super::{
     arguments::{PropertyArguments, Protocol, PubArguments},
-    codec::{self, Ack, Incoming, PACKET_BYTES_MAX, PACKET_ID},
+    codec::{Incoming, PACKET_ID},
     connection::Connection,
 };
+use rollcall_mqtt_codec::{self as wire, Ack, PACKET_BYTES_MAX, v5};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use rumqttc::v5::mqttbytes::v5;
 use serde_json::json;
 use std::{
     fs::File,
@@ -28,7 +28,7 @@ pub fn run(arguments: &PubArguments) -> Result<(), Failure> {
     let message = v5::Publish {
         retain: arguments.retain,
         pkid: if qos == 0 { 0 } else { PACKET_ID },
-        ..v5::Publish::new(arguments.topic.as_str(), codec::qos(qos), payload, properties)
+        ..v5::Publish::new(arguments.topic.as_str(), wire::qos(qos), payload, properties)
     };
     let timeout = Duration::from_secs(arguments.timeout_s);
     let mut connection = Connection::open(&arguments.connect, timeout)?;
@@ -68,7 +68,7 @@ fn await_acknowledgement(connection: &mut Connection, qos: u8, deadline: Instant
             (Some(Incoming::Accepted(Ok(matched))), _) if qos == 1 => return Ok(matched),
             (Some(Incoming::Accepted(Ok(matched))), _) => {
                 accepted = Some(matched);
-                connection.send(&codec::ack(Ack::Release, PACKET_ID))?;
+                connection.send(&wire::ack(Ack::Release, PACKET_ID))?;
             }
             (Some(Incoming::PubComp(Ok(()))), Some(matched)) => return Ok(matched),
             // An auto-subscription can deliver messages to this client.

@@ -2,16 +2,16 @@
 
 use super::{
     arguments::{Protocol, filter},
-    codec::{self, Incoming, PACKET_ID},
+    codec::{Incoming, PACKET_ID},
     connection::Connection,
     socket::{Advice, Socket},
     subscribe::{as_json, check_results},
 };
 use crate::mqtt_address::Address;
 use clap::Args;
+use rollcall_mqtt_codec::{self as wire, v5};
 use rollcall_terminal::failure::Failure;
 use rollcall_text_files::read_secret_file;
-use rumqttc::v5::mqttbytes::v5;
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -73,7 +73,7 @@ fn connect(arguments: &OtherBrokerArguments) -> Result<Connection, Failure> {
 pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Value>, Failure> {
     let mut connection = connect(arguments)?;
     let failed = |why| format!("cannot read from {}: {why}", arguments.from);
-    let filters = arguments.filter.iter().map(|filter| v5::Filter::new(filter, codec::qos(0))).collect();
+    let filters = arguments.filter.iter().map(|filter| v5::Filter::new(filter, wire::qos(0))).collect();
     connection.send_packet(v5::Packet::Subscribe(v5::Subscribe { pkid: PACKET_ID, filters, properties: None }))?;
     let (mut messages, mut bytes, mut is_subscribed) = (BTreeMap::new(), 0, false);
     let mut deadline = Instant::now() + RESPONSE_TIMEOUT;

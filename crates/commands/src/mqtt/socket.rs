@@ -1,10 +1,9 @@
 //! Opens a TCP or TLS connection to an MQTT listener, and explains why that failed.
 
 use crate::mqtt_address::Address;
-use rollcall_text_files::Pem;
-use rustls::{CertificateError, ClientConfig, ClientConnection, RootCertStore, pki_types::ServerName};
+use rollcall_outbound_tls::ClientTls;
+use rustls::{CertificateError, ClientConnection, pki_types::ServerName};
 use std::{
-    fs::File,
     io::{self, ErrorKind, Read, Write},
     net::{TcpStream, ToSocketAddrs},
     path::Path,
@@ -12,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-const CA_FILE_BYTES_MAX: u64 = 4 << 20;
 /// A socket rejects a timeout of zero.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
@@ -83,31 +81,9 @@ fn connect(address: &Address, advice: &str, timeout: Duration) -> Result<TcpStre
 }
 
 fn tls_client(address: &Address, ca_file: Option<&Path>, advice: Advice) -> Result<ClientConnection, String> {
-    let roots = match ca_file {
-        Some(file) => {
-            read_roots(file).map_err(|why| format!("cannot use {} {}: {why}", advice.ca_option, file.display()))?
-        }
-        None => RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() },
-    };
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    let config = ClientTls::from_ca_file(advice.ca_option, ca_file)?.config;
     let name = ServerName::try_from(address.host.clone()).map_err(|_| "the host name is not valid for TLS")?;
     ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())
-}
-
-fn read_roots(file: &Path) -> Result<RootCertStore, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(file).and_then(|file| file.take(CA_FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| error.to_string())?;
-    let certificates = Pem::parse(&bytes).and_then(|pem| pem.certificates()).map_err(|error| error.to_string())?;
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates {
-        roots.add(certificate.into()).map_err(|error| error.to_string())?;
-    }
-    Ok(roots)
 }
 
 fn explain_handshake(error: &io::Error, advice: Advice) -> String {

@@ -2,16 +2,16 @@
 
 use super::{
     arguments::{Protocol, SubArguments},
-    codec::{self, Ack, Incoming, PACKET_ID},
+    codec::{Incoming, PACKET_ID},
     connection::Connection,
 };
 use crate::payload;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use rollcall_mqtt_codec::{self as wire, Ack, QoS, v5};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use rumqttc::v5::mqttbytes::{QoS, v5};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,7 @@ pub fn run(arguments: &SubArguments) -> Result<(), Failure> {
 }
 
 fn subscription(arguments: &SubArguments) -> v5::Packet {
-    let filters = arguments.filters.iter().map(|filter| v5::Filter::new(filter, codec::qos(arguments.qos))).collect();
+    let filters = arguments.filters.iter().map(|filter| v5::Filter::new(filter, wire::qos(arguments.qos))).collect();
     let properties = arguments
         .condition
         .clone()
@@ -67,11 +67,11 @@ fn print_messages(
                 // Acknowledge only what was printed, so that a shared group can redeliver the rest.
                 match message.qos {
                     QoS::AtMostOnce => {}
-                    QoS::AtLeastOnce => connection.send(&codec::ack(Ack::Acknowledge, message.pkid))?,
-                    QoS::ExactlyOnce => connection.send(&codec::ack(Ack::Received, message.pkid))?,
+                    QoS::AtLeastOnce => connection.send(&wire::ack(Ack::Acknowledge, message.pkid))?,
+                    QoS::ExactlyOnce => connection.send(&wire::ack(Ack::Received, message.pkid))?,
                 }
             }
-            Some(Incoming::PubRel(id)) => connection.send(&codec::ack(Ack::Complete, id))?,
+            Some(Incoming::PubRel(id)) => connection.send(&wire::ack(Ack::Complete, id))?,
             Some(_) => {}
         }
     }

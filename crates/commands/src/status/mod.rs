@@ -45,7 +45,7 @@ type InputId = (Option<usize>, String);
 /// Queries all ids and prints the results in input order.
 pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let target = arguments.login.target(Port::Data, arguments.url.as_deref())?;
-    let questioner = StatusClient::new(&target.url, target.authorization(), arguments.retries, arguments.timeout_ms)?;
+    let questioner = StatusClient::new(&target, arguments.retries, arguments.timeout_ms)?;
     let progress = progress(arguments);
     let mut printer = Printer { json: arguments.json, widths: Vec::new(), header_printed: false };
     let mut failed = 0_u64;

@@ -1,7 +1,7 @@
 //! Sends status queries over HTTP or HTTPS and retries them according to `Retry-After`. Batch queries are used only if
 //! the server supports them, which a server other than Rollcall may not.
 
-use crate::{port::Port, web_client};
+use crate::{context::Target, port::Port, web_client};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::failure::Failure;
 use serde::Deserialize;
@@ -124,13 +124,9 @@ struct Problem {
 }
 
 impl StatusClient {
-    pub(super) fn new(
-        url: &str,
-        authorization: Option<String>,
-        retries: u8,
-        timeout_ms: u64,
-    ) -> Result<StatusClient, Failure> {
-        let agent = web_client::agent(url, Duration::from_millis(timeout_ms))?;
+    pub(super) fn new(target: &Target, retries: u8, timeout_ms: u64) -> Result<StatusClient, Failure> {
+        let (url, authorization) = (&target.url, target.authorization());
+        let agent = web_client::agent(url, target.ca_file.as_deref(), Duration::from_millis(timeout_ms))?;
         let base = url.trim_end_matches('/').to_owned();
         Ok(StatusClient { agent, base, authorization, retries, batch_unsupported: AtomicBool::new(false) })
     }

@@ -70,7 +70,7 @@ impl<'a> Watch<'a> {
     fn new(arguments: &'a WatchArguments) -> Result<Watch<'a>, Failure> {
         let node = |url: Option<&str>| -> Result<(Agent, Target), Failure> {
             let target = arguments.login.target(Port::Data, url)?;
-            Ok((web_client::streaming(&target.url, IDLE_TIMEOUT)?, target))
+            Ok((web_client::streaming(&target.url, target.ca_file.as_deref(), IDLE_TIMEOUT)?, target))
         };
         let urls = arguments.url.iter().map(|url| Some(url.as_str())).chain(arguments.url.is_empty().then_some(None));
         Ok(Watch { arguments, nodes: urls.map(node).collect::<Result<_, _>>()?, from: arguments.from.clone() })

@@ -8,6 +8,7 @@ mod demo;
 mod exit_codes;
 mod gateway;
 mod page;
+mod private_ca;
 mod status;
 mod verbs;
 
