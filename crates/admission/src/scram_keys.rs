@@ -44,7 +44,7 @@ mod tests {
 
     /// The exchange that RFC 7677 (3) prints.
     #[test]
-    fn the_keys_are_those_of_the_standards_example() {
+    fn derived_keys_match_the_rfc_example() {
         let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let keys = derive_keys("pencil", &salt, 4096);
         let signed = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn each_time_there_is_another_salt() {
+    fn each_derivation_uses_a_new_salt() {
         let (one, other) = (derive_scram_keys("secret0"), derive_scram_keys("secret0"));
         assert_ne!(one.salt, other.salt);
         assert_ne!(one.stored_key, other.stored_key);

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn times_hold_with_leeway_and_an_expiry_is_the_accounts() {
+    fn time_claims_have_leeway_and_exp_sets_the_login_expiry() {
         let rules = rules(&[], "sub");
         for (claims, holds) in [
             (json!({"sub": "a"}), true),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_for_somebody_counts_only_where_that_is_this_cluster() {
+    fn the_audience_claim_must_match_this_cluster() {
         let token = json!({"sub": "a", "aud": "billing"});
         assert!(account(&rules(&[], "sub"), token.clone()).is_err());
         assert!(account(&rules(&[("aud", "rollcall")], "sub"), token.clone()).is_err());
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_has_the_name_that_the_token_says_or_proves() {
+    fn the_username_is_taken_from_or_verified_by_the_token() {
         assert_eq!(account(&rules(&[], "sub"), json!({"sub": "device-1"})).unwrap().username, "device-1");
         // The user name of CONNECT proves nothing by itself.
         for claims in [json!({}), json!({"sub": ""}), json!({"sub": 7})] {

@@ -106,7 +106,7 @@ mod tests {
     use std::net::IpAddr;
 
     #[test]
-    fn placeholders_are_filled_in_and_everything_else_stands_for_itself() {
+    fn placeholders_are_substituted_and_other_text_is_literal() {
         let presented = PresentedCredentials {
             client_id: "c-1",
             username: Some("ada"),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_placeholder_is_refused_with_those_there_are() {
+    fn an_unknown_placeholder_error_lists_the_valid_ones() {
         assert_eq!(Template::parse("a${ClientId"), Err(TemplateError::Unclosed));
         let error = Template::parse("${user}").unwrap_err();
         assert!(error.to_string().contains("${user} is not a valid placeholder; use one of ${ClientId}"), "{error}");

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_set_keeps_what_it_can_use() {
+    fn a_key_set_keeps_only_usable_keys() {
         let usable = r#"{"kty":"oct","kid":"a","alg":"HS256","k":"MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY"}"#;
         let unknown = r#"{"kty":"EC","crv":"secp256k1","x":"AA","y":"AA"},{"kty":"what"},7"#;
         let encrypting = r#"{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"},

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_filled_up_and_never_cut() {
+    fn id_numbers_are_padded_and_never_truncated() {
         assert_eq!(space("VIN", 7, 1).id(0), "VIN0000001");
         assert_eq!(space("VIN", 7, 1).id(14_999), "VIN0015000");
         assert_eq!(space("c", 0, 0).id(0), "c0");

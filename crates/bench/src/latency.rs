@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_histogram_is_zero_and_what_is_too_long_is_kept_as_longest() {
+    fn an_empty_histogram_reports_zero_and_large_values_are_clamped() {
         let mut latencies = Latencies::new().unwrap();
         assert_eq!(latencies.summary().max_us, 0.0);
         latencies.record(Duration::from_secs(100_000));

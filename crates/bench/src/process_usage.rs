@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_uses_memory_and_a_process_that_is_not_there_is_named() {
+    fn memory_usage_is_read_and_a_missing_process_is_reported() {
         let usage = Usage::of_processes(&[std::process::id()]).unwrap_or_default();
         assert!(usage.rss_bytes > 100_000, "{usage:?}");
         let gone = Usage::of_processes(&[u32::MAX]).map(|_| ()).map_err(|failure| failure.messages().join(""));

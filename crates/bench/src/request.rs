@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_of_etcd_can_be_asked_for() {
+    fn etcd_range_requests_are_supported() {
         let wanted = RequestSpec {
             method: Method::Post,
             path: "/v3/kv/range",
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_asks_for_the_ids_from_one_on_and_begins_again_behind_the_last() {
+    fn a_batch_uses_consecutive_ids_and_wraps_around() {
         let ids = IdSpace::new(&IdArguments { id_prefix: "a\"".to_owned(), id_digits: 3, id_start: 1 }, 10);
         let url = PlainUrl::parse("http://h").unwrap();
         let template = RequestTemplate::batch(&url, 3, Some("Basic eDp5")).unwrap();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_is_none_is_refused() {
+    fn an_invalid_path_is_rejected() {
         let url = PlainUrl::parse("http://h").unwrap();
         for path in ["x", "/a b", "/a\r\nX: y"] {
             assert!(RequestTemplate::new(&url, RequestSpec { path, ..STATUS }).is_err(), "{path}");

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_brokers_own_topics_and_those_nobody_can_read_are_reserved() {
+    fn only_broker_topics_and_unreadable_topics_are_reserved() {
         for reserved in ["$events", "$events/client_connected", "$SYS/x", "$SYS/", "$share/g/a"] {
             assert!(is_reserved(reserved), "{reserved}");
         }

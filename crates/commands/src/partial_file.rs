@@ -55,7 +55,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_file_gets_its_name_when_it_is_whole_and_nobody_else_may_read_it() {
+    fn a_file_is_private_and_renamed_only_when_complete() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.backup");
         let failed: Result<(), Failure> = PartialFile::create_beside(&path).unwrap().write_and_commit(|file| {

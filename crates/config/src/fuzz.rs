@@ -86,13 +86,13 @@ fn no_example_shows_its_secret() {
 }
 
 #[test]
-fn fuzzed_configurations_are_read_or_refused_with_sentences() {
+fn fuzzed_configurations_parse_or_fail_with_messages() {
     let folder = tempfile::tempdir().unwrap();
     run(target(&examples()), |input| check(input, &folder.path().join("c.toml"), shown));
 }
 
 #[test]
-fn a_secret_that_is_shown_is_noticed() {
+fn the_fuzz_check_detects_a_leaked_secret() {
     let folder = tempfile::tempdir().unwrap();
     let open: Shown =
         |loaded| loaded.config.cluster.secret.as_ref().map_or(String::new(), |secret| secret.reveal().to_owned());

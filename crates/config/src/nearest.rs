@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_was_cut_short_is_nearest_to_its_whole() {
+    fn a_truncated_name_suggests_the_full_name() {
         assert_eq!(nearest("lease", ["name", "lease_ms"]), Some("lease_ms"));
         assert_eq!(nearest("timeout_ms", ["lease_ms", "connect_timeout_ms"]), Some("connect_timeout_ms"));
     }

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_what_may_have_a_secret_in_it_the_rest_is_shown() {
+    fn redaction_keeps_the_non_secret_parts() {
         for (pair, shown) in [
             ("username=${Username}", "username=${Username}"),
             ("id=${ClientId}${Username}", "id=${ClientId}${Username}"),

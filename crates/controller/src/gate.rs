@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_was_seen_to_be_over_never_revives() {
+    fn an_expired_lease_never_revives() {
         let gate = NodeLeaseGate::new(terms(20_000));
         let first = Incarnation(1);
         assert!(!gate.may_serve(first), "nothing has begun");
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_runs_from_the_sending_of_the_heartbeat_and_runs_out() {
+    fn a_lease_is_timed_from_when_the_heartbeat_was_sent() {
         let gate = NodeLeaseGate::new(terms(5_000));
         assert_eq!(gate.lease_ms(), 5_000);
         gate.begin(Incarnation(1));
@@ -193,7 +193,7 @@ mod tests {
         assert!(!gate.renew(Incarnation(1), gate.now(), terms(250)));
     }
     #[test]
-    fn a_lease_is_over_when_the_processor_says_so_though_the_clocks_stood_still() {
+    fn the_cpu_counter_expires_a_lease_even_if_the_clocks_stopped() {
         let gate = NodeLeaseGate::new(terms(5_000));
         gate.begin(Incarnation(1));
         let now = gate.now();

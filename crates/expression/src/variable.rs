@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_variable_is_refused() {
+    fn an_invalid_variable_is_rejected() {
         for text in [
             "",
             "clientID",

@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_was_put_in_and_not_taken_out(steps in prop::collection::vec((any::<bool>(), 0_u32..40), 1..200)) {
+        fn the_table_contains_inserted_ids_until_removal(steps in prop::collection::vec((any::<bool>(), 0_u32..40), 1..200)) {
             // A poor hash on purpose: long runs of places that belong together.
             let hash = |id: u32| u64::from(id % 5) * 7;
             let (mut table, mut model) = (IdTable::default(), BTreeSet::new());

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_removed_leaves_its_room_to_others() {
+    fn removed_slots_are_reused() {
         let mut table = SubscriptionTable::<u8, ()>::new();
         table.add(1, "stays/+", ());
         for round in 0..100 {

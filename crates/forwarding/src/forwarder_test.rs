@@ -203,7 +203,7 @@ async fn cluster(count: u64) -> Vec<Node> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_announced_is_known_everywhere_and_nothing_else_crosses() {
+async fn routes_reach_all_nodes_and_only_matching_messages_are_forwarded() {
     let nodes = cluster(3).await;
     nodes[0].announces("a/+").await;
     for other in &nodes[1..] {
@@ -218,7 +218,7 @@ async fn what_is_announced_is_known_everywhere_and_nothing_else_crosses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
+async fn a_peer_that_subscribes_while_a_message_is_queued_receives_it() {
     let nodes = cluster(2).await;
     let decided = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0, &IgnoreConditions);
     assert_eq!(decided.peers, []);
@@ -231,7 +231,7 @@ async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_not_announced_its_routes_gets_everything() {
+async fn a_peer_with_unknown_routes_receives_all_messages() {
     let nodes = connected(2);
     let members: Vec<_> = nodes.iter().map(|node| (node.id, 1)).collect();
     nodes.iter().for_each(|node| node.knows(&members));
@@ -289,7 +289,7 @@ async fn a_group_is_served_by_one_node_and_by_another_one_if_that_has_no_member_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
+async fn shared_messages_assigned_to_a_dead_node_are_returned() {
     let nodes = cluster(2).await;
     nodes[1].announces(GROUP).await;
     nodes[1].mesh.shutdown().await;
@@ -313,7 +313,7 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
 
 /// The others do not know that they miss a change as long as no other follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
+async fn a_lost_route_is_repaired_by_the_next_digest_comparison() {
     let nodes = cluster(3).await;
     nodes[1].announces("a").await;
     nodes[1].forwarder.add_route_unannounced("b");
@@ -332,7 +332,7 @@ async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_node_that_wants_only_qos_0_holds_no_acknowledgement_up() {
+async fn a_dead_node_with_only_qos_0_routes_delays_no_acknowledgement() {
     let nodes = cluster(2).await;
     let decided = nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0, &IgnoreConditions);
     nodes[1].forwarder.route_added("s", true);

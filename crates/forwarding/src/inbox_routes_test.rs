@@ -16,7 +16,7 @@ fn set(remote: &mut RemoteRoutes, group: u16, filter: &str, count: u32, offline:
 }
 
 #[test]
-fn each_group_that_wants_a_message_is_named_once_and_none_at_qos_0() {
+fn each_matching_inbox_group_is_listed_once_and_none_at_qos_0() {
     let mut remote = RemoteRoutes::default();
     for (group, filter) in [(4, "s"), (4, "#"), (4, "$share/h/+"), (1, SHARED), (2, "other"), (3, "s")] {
         set(&mut remote, group, filter, 1, false);
@@ -45,7 +45,7 @@ fn no_node_serves_a_shared_subscription_that_a_group_was_chosen_for() {
 }
 
 #[test]
-fn a_message_goes_on_to_connected_members_first() {
+fn redelivery_prefers_connected_members() {
     let mut remote = RemoteRoutes::default();
     set(&mut remote, 0, SHARED, 5, true);
     remote.set_local_members(SHARED, 0, false, 1);

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_owner_is_asked_again_until_the_outcome_is_known() {
+    async fn an_owner_call_is_retried_until_the_outcome_is_known() {
         let unknown = || Err(CallError::Unknown("cut".to_owned()));
         assert_eq!(asked(&[Ok("yes"), Ok("no")]).await, (Ok("yes"), 1));
         assert_eq!(asked(&[Err(CallError::Full), Ok("yes")]).await, (Err(CallError::Full), 1), "it was not sent");

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_a_message_has_waited_is_taken_off_its_expiry() {
+    fn queue_time_is_subtracted_from_message_expiry() {
         let left = |expiry_s, waited_ms| {
             let mut properties = MessageProperties { expiry_s, ..MessageProperties::default() };
             reduce_expiry(&mut properties, Duration::from_millis(waited_ms));

@@ -47,7 +47,7 @@ fn wants(remote: &RemoteRoutes, topic: &str) -> bool {
 }
 
 #[test]
-fn who_has_announced_gets_what_it_wants_and_who_has_not_gets_everything() {
+fn peers_get_matching_messages_or_all_if_their_routes_are_unknown() {
     let mut remote = with(1, 1);
     assert!(wants(&remote, "x"), "nothing is known");
     assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &["a/+", "$share/g/s"])), ItemOutcome::Accepted);
@@ -58,7 +58,7 @@ fn who_has_announced_gets_what_it_wants_and_who_has_not_gets_everything() {
 }
 
 #[test]
-fn a_gap_or_another_digest_asks_for_all_routes() {
+fn a_gap_or_digest_mismatch_requests_a_full_route_sync() {
     let mut remote = with(1, 1);
     assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &[])), ItemOutcome::Accepted);
     assert_eq!(remote.apply_change(PEER, change(1, 2, "x", 1)), ItemOutcome::Restart);
@@ -68,7 +68,7 @@ fn a_gap_or_another_digest_asks_for_all_routes() {
 }
 
 #[test]
-fn nothing_is_confirmed_before_messages_can_follow_it() {
+fn a_route_is_confirmed_only_once_it_is_usable() {
     let mut remote = with(1, 1);
     assert_eq!(remote.apply_change(PEER, change(2, 1, "x", 1)), ItemOutcome::Restart, "it is not known to serve");
     assert_eq!(remote.apply_snapshot_part(PEER, all(2, 1, &["x"])), ItemOutcome::Restart);
@@ -83,7 +83,7 @@ fn nothing_is_confirmed_before_messages_can_follow_it() {
 }
 
 #[test]
-fn what_was_announced_to_an_earlier_incarnation_is_forgotten() {
+fn routes_announced_to_an_earlier_incarnation_are_discarded() {
     let mut remote = with(1, 1);
     assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &["a"])), ItemOutcome::Accepted);
     set(&mut remote, 2, 1, true);
@@ -142,7 +142,7 @@ fn served(remote: &RemoteRoutes, group: &str, topic: &str, messages: usize) -> B
 }
 
 #[test]
-fn each_group_is_served_by_one_node_as_often_as_it_has_members() {
+fn each_shared_group_picks_one_node_weighted_by_member_count() {
     let remote = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 2), (OTHER, "$share/g/s", 3)]);
     assert_eq!(served(&remote, "$share/g/s", "s", 60), BTreeMap::from([(ME, 10), (PEER, 20), (OTHER, 30)]));
     assert_eq!(served(&remote, "$share/only/s", "s", 10), BTreeMap::from([(ME, 10)]), "nobody else has members");
@@ -160,7 +160,7 @@ fn each_group_is_served_by_one_node_as_often_as_it_has_members() {
 }
 
 #[test]
-fn who_has_not_announced_serves_the_groups_that_nobody_else_was_chosen_for() {
+fn a_peer_with_unknown_routes_serves_unassigned_shared_groups() {
     let mut remote = with_groups(&[(ME, "$share/mine/s", 1), (ME, "$share/far/x", 1), (PEER, "$share/g/s", 1)]);
     let members = [PEER, OTHER, THIRD]
         .map(|node| (node, MemberLiveness { last_incarnation: Incarnation(1), alive: true }))
@@ -175,7 +175,7 @@ fn who_has_not_announced_serves_the_groups_that_nobody_else_was_chosen_for() {
 }
 
 #[test]
-fn a_message_goes_on_to_nodes_that_were_not_tried() {
+fn redelivery_picks_untried_nodes() {
     let remote = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 1)]);
     let unserved = |group: &str, tried: &[Destination]| UnservedGroup {
         group: group.into(),
@@ -189,7 +189,7 @@ fn a_message_goes_on_to_nodes_that_were_not_tried() {
 }
 
 #[test]
-fn by_the_hash_of_the_client_every_node_chooses_the_same_one_and_sends_it_the_hash() {
+fn the_hash_strategy_picks_the_same_node_everywhere_and_forwards_the_hash() {
     let nodes = [ME, PEER, OTHER];
     // The same three members, as each of the three nodes sees them.
     let views = nodes.map(|me| {
@@ -223,7 +223,7 @@ fn by_the_hash_of_the_client_every_node_chooses_the_same_one_and_sends_it_the_ha
 }
 
 #[test]
-fn by_chance_all_nodes_with_members_get_some() {
+fn the_random_strategy_reaches_every_node_with_members() {
     let remote =
         choosing(Strategy::Random, &[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 1), (OTHER, "$share/g/s", 1)]);
     let served = served(&remote, "$share/g/s", "s", 300);
@@ -232,7 +232,7 @@ fn by_chance_all_nodes_with_members_get_some() {
 
 /// Three nodes that know of the same members, each by itself.
 #[test]
-fn all_nodes_choose_the_same_one_for_a_client_and_only_one() {
+fn all_nodes_pick_the_same_single_node_for_a_client() {
     let group = "$share/g/$events/#";
     let topic = "$events/client_connected";
     let counts = [(ME, 1), (PEER, 2), (OTHER, 1)];

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_served_is_known_by_the_answer() {
+    fn the_response_identifies_unserved_shared_groups() {
         let groups = ["$share/a/x", "$share/b/x", "$share/c/x"];
         let sent = part(&groups);
         assert_eq!(failed_groups(sent.clone(), Some(&Bytes::new())), []);

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn each_module_imports_what_is_there_and_begins_with_what_it_is_for() {
+    fn each_module_has_resolvable_imports_and_a_header_comment() {
         for (path, _, text) in own_files().filter(|(_, kind, _)| *kind == SCRIPT) {
             assert!(text.starts_with("// "), "{path} does not say what it is for");
             assert!(text.lines().count() <= MODULE_LINES_MAX, "{path} holds more than one thing");
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_holds_nothing_that_its_policy_refuses() {
+    fn the_page_complies_with_its_content_security_policy() {
         for (path, kind, text) in own_files() {
             for elsewhere in
                 ["https://", "src=\"//", "url(", "@import", "eval(", "InnerHTML", "innerHTML", "insertAdjacentHTML"]

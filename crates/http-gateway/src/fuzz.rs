@@ -95,12 +95,12 @@ fn target(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 #[test]
-fn fuzzed_targets_are_decoded_once_or_refused_for_what_they_are() {
+fn fuzzed_targets_are_decoded_once_or_rejected_with_the_right_error() {
     run(target(&examples()), |input| check(input, decode));
 }
 
 #[test]
-fn an_id_that_is_decoded_twice_is_noticed() {
+fn the_fuzz_check_detects_double_decoding() {
     let twice: Decode = |raw| decode(decode(raw)?.as_str());
     let plan = Plan { seed: 1, effort: Effort::Cases(200_000) };
     let failure = search(target(&examples()), plan, |input| check(input, twice)).unwrap_err();

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_so_many_permits_and_one_left_is_free_again() {
+    fn permits_are_limited_and_released_on_drop() {
         let permits = Permits::new(2);
         let (first, second) = (permits.try_acquire(), permits.try_acquire());
         assert!(first.is_some() && second.is_some() && permits.clone().try_acquire().is_none());

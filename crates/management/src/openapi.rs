@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_stands_by_itself() {
+    fn the_api_page_is_self_contained() {
         for outside in ["http://", "https://", "src=", "@import"] {
             assert!(!VIEWER_HTML.contains(outside), "{outside}");
         }

@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_call_takes_its_role() {
+    fn every_endpoint_requires_its_role() {
         let get = [
             "cluster",
             "clients",
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_decoded_once_and_what_is_no_path_is_refused() {
+    fn names_are_decoded_once_and_invalid_paths_are_rejected() {
         let of = |path: &str| Route::from_path(&format!("{PREFIX}{path}")).map(|(_, endpoint)| endpoint);
         assert_eq!(of("users/a%2Fb%20+"), Ok(Endpoint::User("a/b +".to_owned())));
         assert_eq!(of("policies/a%2525"), Ok(Endpoint::Policy("a%25".to_owned())));

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_of_its_secret_and_its_minute() {
+    fn a_proof_is_bound_to_its_secret_and_minute() {
         let proof = prove_secret("a");
         assert!(is_valid_proof(proof.as_bytes(), "a"));
         assert!(!is_valid_proof(proof.as_bytes(), "b"));

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_messages_are_read_as_the_standard_writes_them() {
+    fn client_first_messages_are_parsed_per_the_rfc() {
         let first = ClientFirst::parse("n,,n=user,r=rOprNGfwEbeRWgbNEkqO").unwrap();
         assert_eq!((first.username.as_str(), first.nonce.as_str()), ("user", "rOprNGfwEbeRWgbNEkqO"));
         assert_eq!((first.gs2_header.as_str(), first.bare.as_str()), ("n,,", "n=user,r=rOprNGfwEbeRWgbNEkqO"));

@@ -30,7 +30,7 @@ fn explained(gate: &Gate, account: &Account, asked: &PermissionRequest<'_>) -> (
 }
 
 #[test]
-fn who_is_blocked_may_not_connect_whatever_policies_say() {
+fn a_block_rule_overrides_policies() {
     let (users, gate) = admission(AdmissionConfig::default());
     let account = Account { superuser: true, ..Account::new("u", Role::Admin) };
     let connect = |client_id| explained(&gate, &account, &PermissionRequest::connect(client_id, HERE));
@@ -47,7 +47,7 @@ fn who_is_blocked_may_not_connect_whatever_policies_say() {
 }
 
 #[test]
-fn a_client_id_is_bound_to_the_account_or_the_certificate_where_that_is_wanted() {
+fn a_client_id_can_be_bound_to_the_user_or_certificate() {
     let certificate = CertificateFields { common_name: Some("VIN7".into()), ..CertificateFields::default() };
     let plain = Account::new("u", Role::Client);
     let with = Account { certificate: Some(Arc::new(certificate)), ..plain.clone() };
@@ -69,7 +69,7 @@ fn a_client_id_is_bound_to_the_account_or_the_certificate_where_that_is_wanted()
 }
 
 #[test]
-fn conditions_of_messages_are_those_of_the_message() {
+fn policy_conditions_use_the_attributes_of_the_message() {
     let (users, gate) = admission(AdmissionConfig::default());
     users.set_policies(&[Policy {
         name: "careful".to_owned(),
@@ -98,7 +98,7 @@ fn conditions_of_messages_are_those_of_the_message() {
 }
 
 #[test]
-fn a_decision_says_who_made_it() {
+fn a_decision_reports_its_source() {
     let (users, gate) = admission(AdmissionConfig::default());
     let claims: Vec<AclClaim> =
         serde_json::from_str(r#"[{"permission":"deny","action":"publish","topic":"no/${clientid}"}]"#).unwrap();
@@ -123,7 +123,7 @@ fn a_decision_says_who_made_it() {
 }
 
 #[test]
-fn a_stored_user_that_is_deleted_is_known_no_more() {
+fn a_deleted_user_is_no_longer_recognized() {
     let (users, gate) = admission(AdmissionConfig::default());
     let (stored, external) = (Account::stored_user("user0", Role::Client), Account::new("user0", Role::Client));
     let version = gate.access_version();
@@ -151,7 +151,7 @@ async fn a_new_user_of_a_deleted_name_is_another_user_but_a_changed_one_is_not()
 }
 
 #[test]
-fn a_token_counts_with_its_secret_until_it_expires() {
+fn a_token_is_valid_with_its_secret_until_it_expires() {
     let (users, gate) = admission(AdmissionConfig { auth_failures_per_minute: 0, ..AdmissionConfig::default() });
     let issued = issue_token();
     users.put_token(ApiToken {

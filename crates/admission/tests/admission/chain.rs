@@ -55,7 +55,7 @@ async fn of(admission: &Admission, username: &str, password: &str) -> Result<Str
 }
 
 #[tokio::test]
-async fn the_first_that_knows_decides() {
+async fn the_first_authenticator_that_recognizes_the_client_decides() {
     let (ignoring, last) = (says(Ok(AuthenticationResult::NotApplicable)), accepts());
     let admission =
         chained(vec![ChainEntry::external(ignoring.clone()), ChainEntry::users(), ChainEntry::external(last.clone())]);
@@ -70,7 +70,7 @@ async fn the_first_that_knows_decides() {
 }
 
 #[tokio::test]
-async fn a_refusal_ends_the_asking_and_so_does_one_that_cannot_say() {
+async fn a_rejection_or_unavailable_authenticator_stops_the_chain() {
     for (verdict, error) in [
         (Ok(AuthenticationResult::Refused), AuthError::Rejected),
         (Ok(AuthenticationResult::Expired), AuthError::Expired),
@@ -85,7 +85,7 @@ async fn a_refusal_ends_the_asking_and_so_does_one_that_cannot_say() {
 }
 
 #[tokio::test]
-async fn nobodys_credentials_are_refused_and_nothing_at_all_may_be_let_in() {
+async fn unknown_credentials_are_rejected_and_absent_ones_may_be_accepted() {
     let ignoring = || vec![ChainEntry::external(says(Ok(AuthenticationResult::NotApplicable)))];
     let admission = chained(ignoring());
     assert_eq!(of(&admission, "user0", "secret0").await, Err(AuthError::Rejected), "users are not in this chain");
@@ -100,7 +100,7 @@ async fn nobodys_credentials_are_refused_and_nothing_at_all_may_be_let_in() {
 }
 
 #[tokio::test]
-async fn guesses_at_any_of_them_count_and_who_guessed_too_often_is_not_asked_about() {
+async fn failures_at_any_authenticator_count_and_blocked_clients_skip_the_chain() {
     let refusing = says(Ok(AuthenticationResult::Refused));
     let config = AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() };
     let (_, admission) = chained_with(config, vec![ChainEntry::external(refusing.clone())]);
@@ -112,7 +112,7 @@ async fn guesses_at_any_of_them_count_and_who_guessed_too_often_is_not_asked_abo
 }
 
 #[tokio::test]
-async fn the_certificate_that_was_shown_goes_with_the_account() {
+async fn the_presented_certificate_is_attached_to_the_user() {
     let admission = chained(vec![ChainEntry::users()]);
     let fields = rollcall_cluster::CertificateFields { common_name: Some("c".into()), ..Default::default() };
     let certificate = Arc::new(ClientCertificate {
@@ -142,7 +142,7 @@ async fn the_certificate_that_was_shown_goes_with_the_account() {
 }
 
 #[tokio::test]
-async fn an_account_of_a_registered_certificate_is_known_while_that_counts() {
+async fn a_certificate_user_is_recognized_while_the_registration_is_valid() {
     let (users, admission) = admission(AdmissionConfig::default());
     let account = Account { registered_certificate: Some([7; 32]), ..Account::new("device-1", Role::Client) };
     assert!(!admission.account_exists(&account));

@@ -85,7 +85,7 @@ async fn mqtt_credentials_are_right_wrong_absent_or_unknown() {
 }
 
 #[tokio::test]
-async fn where_user_name_and_password_meet_makes_a_difference() {
+async fn the_boundary_between_username_and_password_is_significant() {
     let (users, admission) = admission(AdmissionConfig::default());
     users.put("ab", "c", Role::Client);
     assert!(mqtt(&admission, Some("ab"), Some(b"c"), HERE).await.is_ok());
@@ -106,7 +106,7 @@ async fn verified_credentials_are_not_hashed_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storm_of_one_account_is_hashed_a_few_times_only() {
+async fn concurrent_logins_of_one_user_need_few_hashes() {
     let (_, admission) = admission(AdmissionConfig::default());
     let admission = Arc::new(admission);
     let mut storm = tokio::task::JoinSet::new();
@@ -130,7 +130,7 @@ async fn an_unknown_user_costs_the_same_hash_as_a_wrong_password() {
 }
 
 #[tokio::test]
-async fn a_change_of_the_user_voids_what_was_verified() {
+async fn changing_a_user_invalidates_cached_logins() {
     let (users, admission) = admission(AdmissionConfig::default());
     let good = header("user0:secret0");
     basic(&admission, &good).await.unwrap();
@@ -160,7 +160,7 @@ async fn a_change_of_the_user_voids_what_was_verified() {
 }
 
 #[tokio::test]
-async fn anonymous_access_lets_in_who_presents_nothing() {
+async fn anonymous_access_accepts_clients_without_credentials() {
     let (_, admission) = admission(AdmissionConfig { anonymous: true, ..AdmissionConfig::default() });
     let anonymous = Account::anonymous();
     assert_eq!(*admission.authenticate_basic(None, HERE).await.unwrap(), anonymous);
@@ -189,7 +189,7 @@ async fn the_conformance_profile_accepts_any_credentials_or_none() {
 }
 
 #[tokio::test]
-async fn a_stored_hash_that_cannot_be_read_is_nobodys() {
+async fn an_unparsable_stored_hash_matches_no_password() {
     let (users, admission) = admission(AdmissionConfig::default());
     users.replace(rollcall_cluster::User {
         username: "broken".into(),
@@ -208,7 +208,7 @@ fn a_password_is_hashed_with_argon2id_under_a_fresh_salt() {
 }
 
 #[tokio::test]
-async fn while_accounts_cannot_be_read_nobody_is_called_wrong() {
+async fn an_unavailable_user_store_is_not_reported_as_bad_credentials() {
     let (users, admission) = admission(AdmissionConfig::default());
     let good = header("user0:secret0");
     basic(&admission, &good).await.unwrap();

@@ -16,7 +16,7 @@ fn too_many(outcome: Result<(), AuthError>) -> bool {
 }
 
 #[tokio::test]
-async fn who_guesses_too_often_is_told_to_wait_and_costs_no_more_hashes() {
+async fn repeated_login_failures_are_throttled_without_hashing() {
     let (_, admission) = admission(AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() });
     for _ in 0..2 {
         assert_eq!(attempt(&admission, "wrong", "192.0.2.1").await, Err(AuthError::Rejected));
@@ -36,7 +36,7 @@ async fn who_guesses_too_often_is_told_to_wait_and_costs_no_more_hashes() {
 }
 
 #[tokio::test]
-async fn http_and_mqtt_count_together_and_malformed_counts_too() {
+async fn http_mqtt_and_malformed_logins_share_one_failure_count() {
     let (_, admission) = admission(AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() });
     assert_eq!(admission.authenticate_basic(Some(b"Basic !"), HERE).await, Err(AuthError::Rejected));
     assert_eq!(attempt(&admission, "wrong", "127.0.0.1").await, Err(AuthError::Rejected));
@@ -44,7 +44,7 @@ async fn http_and_mqtt_count_together_and_malformed_counts_too() {
 }
 
 #[tokio::test]
-async fn who_presents_nothing_has_not_guessed() {
+async fn absent_credentials_do_not_count_as_a_failure() {
     let (_, admission) = admission(AdmissionConfig { auth_failures_per_minute: 1, ..AdmissionConfig::default() });
     for _ in 0..5 {
         assert_eq!(admission.authenticate_basic(None, HERE).await, Err(AuthError::Rejected));
@@ -65,7 +65,7 @@ async fn the_addresses_of_one_ipv6_network_are_one_source() {
 }
 
 #[tokio::test]
-async fn without_a_limit_nobody_is_told_to_wait() {
+async fn failed_logins_are_not_throttled_without_a_limit() {
     let (_, admission) = admission(AdmissionConfig { auth_failures_per_minute: 0, ..AdmissionConfig::default() });
     for _ in 0..70 {
         assert_eq!(admission.authenticate_basic(Some(b"x"), HERE).await, Err(AuthError::Rejected));
@@ -73,7 +73,7 @@ async fn without_a_limit_nobody_is_told_to_wait() {
 }
 
 #[tokio::test]
-async fn behind_one_address_a_client_that_guesses_keeps_hardly_anybody_else_out() {
+async fn a_failing_client_rarely_blocks_others_at_its_address() {
     let (users, admission) = admission(AdmissionConfig { auth_failures_per_minute: 1, ..AdmissionConfig::default() });
     let names: Vec<String> = (0..32).map(|number| format!("device-{number}")).collect();
     names.iter().for_each(|name| users.put(name, "secret0", Role::Client));
@@ -93,7 +93,7 @@ async fn behind_one_address_a_client_that_guesses_keeps_hardly_anybody_else_out(
 }
 
 #[tokio::test]
-async fn who_gives_no_name_is_counted_by_his_client_id() {
+async fn failures_without_a_username_are_counted_by_client_id() {
     let (users, admission) = admission(AdmissionConfig { auth_failures_per_minute: 1, ..AdmissionConfig::default() });
     for name in ["a", "b"] {
         users.put(name, "secret0", Role::Client);

@@ -24,7 +24,7 @@ fn policy(name: &str, effect: Effect, action: Action) -> Policy {
 }
 
 #[test]
-fn without_policies_every_account_connects_and_talks_but_not_in_the_brokers_own_topics() {
+fn without_policies_users_may_connect_and_use_all_but_reserved_topics() {
     let (_, admission) = admission(AdmissionConfig::default());
     for role in [Role::Client, Role::Viewer, Role::Operator, Role::Admin] {
         let account = account("user0", role);

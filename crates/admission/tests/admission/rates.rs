@@ -51,7 +51,7 @@ fn a_second_admits_the_rate_and_at_most_the_burst_above_it() {
 }
 
 #[test]
-fn a_refusal_says_when_to_come_back_to_the_millisecond() {
+fn a_rejection_gives_the_retry_delay_in_milliseconds() {
     for (per_second, expected_ms) in [(1, 500..=1_000), (20, 1..=50)] {
         let admission = with(per_second, 0);
         assert_eq!(admission.charge(1), Ok(()));
@@ -73,7 +73,7 @@ fn idle(time: Duration) {
 }
 
 #[test]
-fn a_charge_larger_than_the_burst_is_paid_for_afterwards_and_one_that_no_second_holds_is_refused() {
+fn a_charge_above_the_burst_creates_debt_and_one_above_a_full_second_is_rejected() {
     let admission = with(100, 10);
     assert_eq!(admission.max_single_charge(), 110);
     assert!(admission.charge(111).is_err());
@@ -123,7 +123,7 @@ fn after_a_raise_a_large_charge_waits_a_second_since_another_node_may_have_had_i
 }
 
 #[test]
-fn a_new_share_starts_with_nothing_saved_up() {
+fn a_new_share_starts_without_tokens() {
     let admission = with(0, 100);
     admission.set_message_share(Share::PerSecond(NonZeroU32::new(1).unwrap()));
     assert!(refused_for_ms(&admission) <= 1_000);
@@ -134,7 +134,7 @@ fn a_new_share_starts_with_nothing_saved_up() {
 }
 
 #[test]
-fn a_changed_share_takes_over_what_was_saved_up_as_far_as_it_fits_and_what_is_owed() {
+fn a_changed_share_keeps_its_debt_and_the_tokens_that_fit() {
     let share = |rate| Share::PerSecond(NonZeroU32::new(rate).unwrap());
     let saved = |admission: &Admission| (0..).take_while(|_| admission.charge(1).is_ok()).count();
     let admission = with(1_000, 10);
@@ -151,7 +151,7 @@ fn a_changed_share_takes_over_what_was_saved_up_as_far_as_it_fits_and_what_is_ow
 }
 
 #[test]
-fn what_is_owed_is_paid_before_anything_new_is_admitted() {
+fn debt_is_repaid_before_new_charges_are_admitted() {
     let admission = with(100, 10);
     (0..300).for_each(|_| admission.charge_with_debt(1));
     assert!((2_000..=3_000).contains(&refused_for_ms(&admission)));

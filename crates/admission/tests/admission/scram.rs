@@ -73,7 +73,7 @@ async fn exchange(scram: &ScramSha256, username: &str, password: &str) -> Result
 }
 
 #[tokio::test]
-async fn a_password_is_proved_both_ways_or_refused() {
+async fn scram_authenticates_both_sides_or_fails() {
     let (_, _, scram) = world(AdmissionConfig::default());
     let account = exchange(&scram, "user0", "secret0").await.unwrap();
     assert_eq!(*account, Account::stored_user("user0", rollcall_contracts::Role::Client));
@@ -120,7 +120,7 @@ async fn a_challenge_that_is_not_answered_counts_as_a_failure() {
 }
 
 #[tokio::test]
-async fn a_changed_password_or_role_counts_at_once() {
+async fn a_changed_password_or_role_applies_immediately() {
     let (users, _, scram) = world(AdmissionConfig::default());
     let mut begun = begin(&scram);
     let challenge = challenge(&mut *begun, "user0").await;
@@ -135,7 +135,7 @@ async fn a_changed_password_or_role_counts_at_once() {
 }
 
 #[tokio::test]
-async fn what_is_not_as_the_standard_says_is_refused() {
+async fn malformed_scram_messages_are_rejected() {
     let (_, _, scram) = world(AdmissionConfig { auth_failures_per_minute: 0, ..AdmissionConfig::default() });
     let refused = AuthenticationStep::Refused(AuthError::Rejected);
     for first in ["p=tls-unique,,n=user0,r=abc", "n,,n=user0", "user0\0secret0", "n,a=colon,n=user0,r=abc"] {

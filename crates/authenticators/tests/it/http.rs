@@ -38,7 +38,7 @@ async fn ask(http: &HttpAuthenticator) -> Result<AuthenticationResult, Authentic
 }
 
 #[tokio::test]
-async fn an_answer_decides() {
+async fn the_http_response_decides_the_login() {
     let server = Server::start(Answer::Json(200, ALLOW.into())).await;
     let http = made(&settings(server.url("/auth")));
     for (status, body, superuser, expected) in [
@@ -78,7 +78,7 @@ async fn an_answer_decides() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_slow_down_or_endless_cannot_say_and_others_may_be_asked_instead() {
+async fn a_slow_down_or_endless_response_is_unavailable_and_allows_fallback() {
     let server = Server::start(Answer::Silence).await;
     let gone = {
         let server = Server::start(Answer::Silence).await;
@@ -110,7 +110,7 @@ async fn a_server_that_is_slow_down_or_endless_cannot_say_and_others_may_be_aske
 }
 
 #[tokio::test]
-async fn requests_are_made_of_the_templates_and_nothing_gets_out_of_its_place() {
+async fn request_templates_escape_substituted_values() {
     let server = Server::start(Answer::Json(200, ALLOW.into())).await;
     let http = made(&settings(server.url("/auth?x=1")));
     ask(&http).await.unwrap();
@@ -142,7 +142,7 @@ async fn requests_are_made_of_the_templates_and_nothing_gets_out_of_its_place() 
 }
 
 #[tokio::test]
-async fn user_properties_become_headers_within_bounds_and_of_no_other_name() {
+async fn only_listed_user_properties_become_headers_within_limits() {
     let server = Server::start(Answer::Json(200, ALLOW.into())).await;
     let http = made(&HttpSettings { user_properties: true, ..settings(server.url("/")) });
     let verdict = async |properties: &[(&str, &str)]| {
@@ -182,7 +182,7 @@ async fn no_redirect_is_followed() {
 }
 
 #[tokio::test]
-async fn so_many_requests_are_under_way_and_the_rest_wait_for_so_long() {
+async fn concurrent_requests_and_their_queue_time_are_limited() {
     let server = Server::start(Answer::After(Duration::from_millis(30), ALLOW.into())).await;
     let http = Arc::new(made(&HttpSettings { requests_max: 2, ..settings(server.url("/")) }));
     let ask_all = async |count: usize| {
@@ -201,7 +201,7 @@ async fn so_many_requests_are_under_way_and_the_rest_wait_for_so_long() {
 }
 
 #[test]
-fn what_cannot_be_asked_is_refused_with_what_to_set() {
+fn invalid_http_settings_are_rejected_with_a_remedy() {
     let problem = |change: &dyn Fn(&mut HttpSettings)| {
         let mut settings = settings("http://127.0.0.1/".into());
         change(&mut settings);

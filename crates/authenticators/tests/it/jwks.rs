@@ -72,7 +72,7 @@ async fn an_inline_set_has_keys_of_every_kind_by_their_ids() {
 }
 
 #[tokio::test]
-async fn a_key_made_since_is_fetched_when_a_token_of_it_comes_and_not_for_every_unknown_one() {
+async fn an_unknown_key_id_triggers_a_rate_limited_refetch() {
     let (old, new) = (p256(), p256());
     let server = Server::start(Answer::Json(200, set(&[(&old, "old")]))).await;
     let fetching = fetching(server.url("/keys"), Duration::from_secs(3600), Duration::from_millis(200));
@@ -88,7 +88,7 @@ async fn a_key_made_since_is_fetched_when_a_token_of_it_comes_and_not_for_every_
 }
 
 #[tokio::test]
-async fn the_last_good_set_stays_and_before_the_first_nobody_is_judged() {
+async fn the_last_good_key_set_is_kept_and_logins_are_unavailable_before_the_first() {
     let signer = p256();
     let server = Server::start(Answer::Json(500, "{}".into())).await;
     let (every, apart) = (Duration::from_millis(20), Duration::from_millis(5));
@@ -122,7 +122,7 @@ async fn the_last_good_set_stays_and_before_the_first_nobody_is_judged() {
 }
 
 #[test]
-fn what_cannot_be_fetched_from_is_refused() {
+fn an_invalid_jwks_endpoint_is_rejected() {
     for (url, says) in [("keys", "the URL is invalid"), ("ftp://a/keys", "http://"), ("file:///keys", "http://")] {
         let fetch = JwksSettings {
             url: url.into(),

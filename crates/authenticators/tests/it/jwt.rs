@@ -50,7 +50,7 @@ async fn every_algorithm_is_verified_with_the_key_of_its_signer_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_public_key_is_no_secret_of_hmac() {
+async fn a_public_key_is_not_accepted_as_an_hmac_secret() {
     let rsa = &every_kind()[1];
     // A token that takes the public key for a secret, as one may who knows it.
     let key = jsonwebtoken::EncodingKey::from_secret(include_bytes!("rsa.pub.pem"));
@@ -59,7 +59,7 @@ async fn a_public_key_is_no_secret_of_hmac() {
 }
 
 #[tokio::test]
-async fn what_is_no_token_is_not_its_and_what_does_not_hold_is_refused() {
+async fn non_tokens_are_ignored_and_invalid_tokens_are_rejected() {
     let hmac = &every_kind()[0];
     let jwt = jwt(hmac.verifying());
     let good = hmac.token(Algorithm::HS256, None, &claims());

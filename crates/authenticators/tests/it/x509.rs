@@ -96,7 +96,7 @@ fn registered(just_in_time: Option<CertificateState>) -> (Arc<Registry>, X509) {
 }
 
 #[tokio::test]
-async fn an_account_has_the_name_that_the_certificate_says() {
+async fn the_username_comes_from_the_certificate() {
     for (identity, expected) in [
         (IdentitySource::CommonName, "device-1"),
         (IdentitySource::DistinguishedName, "CN=device-1,O=Works"),
@@ -121,7 +121,7 @@ async fn an_account_has_the_name_that_the_certificate_says() {
 }
 
 #[tokio::test]
-async fn only_an_active_certificate_of_an_active_authority_counts() {
+async fn certificate_and_authority_must_both_be_active() {
     let (registry, x509) = registered(None);
     let accepted = async |client_id: &str| matches!(ask(&x509, client_id, Some(&certificate())).await, Ok(AuthenticationResult::Accepted(account)) if account.registered_certificate == Some([1; 32]));
     assert!(!accepted("c").await, "it is not registered");
@@ -148,7 +148,7 @@ async fn only_an_active_certificate_of_an_active_authority_counts() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_comes_first_is_registered_where_that_is_wanted() {
+async fn a_new_certificate_is_registered_on_first_use_if_enabled() {
     for (state, accepted) in [(CertificateState::Active, true), (CertificateState::PendingActivation, false)] {
         let (registry, x509) = registered(Some(state));
         for _first_and_again in 0..2 {

@@ -63,14 +63,14 @@ fn parts() -> Vec<BackupPart> {
 }
 
 #[test]
-fn what_was_written_is_read_in_pieces_of_any_size() {
+fn a_backup_round_trips_in_chunks_of_any_size() {
     for piece in [1, 2, 7, 16, 17, 64, usize::MAX] {
         assert_eq!(read(&written(), piece), Ok(parts()), "in pieces of {piece}");
     }
 }
 
 #[test]
-fn the_form_is_the_one_that_was_written_first() {
+fn the_backup_file_format_is_stable() {
     let mut hex = String::new();
     written().iter().for_each(|byte| write!(hex, "{byte:02x}").unwrap());
     let lines: Vec<_> = hex.as_bytes().chunks(64).map(|line| std::str::from_utf8(line).unwrap()).collect();
@@ -78,7 +78,7 @@ fn the_form_is_the_one_that_was_written_first() {
 }
 
 #[test]
-fn a_cut_at_any_place_is_known_as_one() {
+fn truncation_at_any_offset_is_detected() {
     let whole = written();
     for cut in 0..whole.len() {
         assert_eq!(read(&whole[..cut], 64), Err(BackupFileError::Truncated), "cut at {cut}");
@@ -86,7 +86,7 @@ fn a_cut_at_any_place_is_known_as_one() {
 }
 
 #[test]
-fn no_byte_can_be_another() {
+fn any_corrupted_byte_is_detected() {
     let whole = written();
     for at in 0..whole.len() {
         for flip in [1, 0x80] {
@@ -110,7 +110,7 @@ fn no_byte_can_be_another() {
 }
 
 #[test]
-fn blocks_left_out_moved_doubled_or_of_another_backup_do_not_fit() {
+fn missing_reordered_duplicate_and_foreign_blocks_are_rejected() {
     let of =
         |order: &[usize]| read(&order.iter().map(|block| blocks()[*block].clone()).collect::<Vec<_>>().concat(), 64);
     for order in [&[0, 2, 3, 4][..], &[0, 1, 2, 4], &[0, 2, 1, 3, 4], &[0, 1, 1, 2, 3, 4], &[0, 4]] {
@@ -141,7 +141,7 @@ fn a_backup_that_was_written_wrongly_is_refused_though_its_checksums_fit() {
 }
 
 #[test]
-fn what_is_no_backup_or_a_later_one_is_told_as_such() {
+fn non_backup_files_and_newer_formats_have_their_own_errors() {
     assert_eq!(read(b"", 1), Err(BackupFileError::Truncated));
     assert_eq!(read(b"PK\x03\x04 something else", 64), Err(BackupFileError::NotABackup));
     assert_eq!(read(&MAGIC[..4], 64), Err(BackupFileError::Truncated));

@@ -95,7 +95,7 @@ async fn serial_connects_never_overlap() {
 }
 
 #[tokio::test]
-async fn a_fixed_rate_takes_its_time() {
+async fn connects_are_paced_at_a_fixed_rate() {
     let server = broker(|_| 0).await;
     let report = measure(&arguments(&server, "--count 51 --rate 100")).await.unwrap();
     assert_eq!(report.connected, 51);

@@ -133,14 +133,14 @@ async fn a_fixed_rate_is_kept() {
 }
 
 #[tokio::test]
-async fn what_the_broker_loses_is_missing() {
+async fn lost_messages_are_reported_as_missing() {
     let server = broker(Some(50)).await;
     let report = measure(&arguments(&server, "--clients 1 --rate 500")).await.unwrap();
     assert!((5..=15).contains(&report.missing), "{report:?}");
 }
 
 #[tokio::test]
-async fn a_broker_that_grants_less_ends_the_measurement() {
+async fn a_downgraded_qos_aborts_the_measurement() {
     let server = serve(|mut stream: TcpStream| async move {
         let mut frames = Frames::default();
         while frames.fill(&mut stream).await.is_ok() {

@@ -84,7 +84,7 @@ async fn the_ids_of_batches_are_counted_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_server_that_closes_after_each_answer_is_asked_over_new_connections() {
+async fn the_benchmark_reconnects_if_the_server_closes_after_each_response() {
     let server =
         http_server(|_| async { "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 4\r\n\r\ntrue".to_owned() })
             .await;
@@ -96,7 +96,7 @@ async fn a_server_that_closes_after_each_answer_is_asked_over_new_connections() 
 /// The server stands still once, for 400 ms. At 1000 questions a second on one connection some 400 of 2000 had to
 /// wait for it; a tool that only looks at what it sent would have seen one.
 #[tokio::test]
-async fn a_stall_is_seen_by_every_question_that_was_due_in_it() {
+async fn a_stall_adds_latency_to_every_query_due_during_it() {
     let asked = Arc::new(AtomicU64::new(0));
     let server = http_server(move |_| {
         let number = asked.fetch_add(1, Ordering::Relaxed);
@@ -119,7 +119,7 @@ async fn a_stall_is_seen_by_every_question_that_was_due_in_it() {
 }
 
 #[tokio::test]
-async fn questions_that_were_never_sent_count_with_the_time_they_waited() {
+async fn unsent_queries_record_their_wait_time() {
     let server = http_server(|_| async {
         sleep(Duration::from_millis(700)).await;
         response("200 OK", "true")
@@ -134,7 +134,7 @@ async fn questions_that_were_never_sent_count_with_the_time_they_waited() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_an_error_of_each_connection() {
+async fn an_unreachable_server_fails_each_connection() {
     let server = http_server(|_| async { String::new() }).await;
     let arguments = arguments(&server, "--connections 2 --duration-s 1 --warm-up-ms 0");
     server.end().await;

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_are_judged_by_when_they_were_due() {
+    fn queries_are_classified_by_their_scheduled_time() {
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
         let question = |due: u64, latency_ms: u64, outcome| QueryRecord {

@@ -99,7 +99,7 @@ async fn status(world: &World) -> LoopbackServer {
 }
 
 #[tokio::test]
-async fn all_are_dropped_and_come_back_however_often_the_broker_is_busy() {
+async fn all_dropped_clients_reconnect_despite_a_busy_broker() {
     let world = World::default();
     // The second CONNECT is the first one after the drop.
     let broker = broker(&world, |id, nth| if id <= "VIN0000010" && (2..=3).contains(&nth) { 3 } else { 0 }).await;
@@ -120,7 +120,7 @@ async fn all_are_dropped_and_come_back_however_often_the_broker_is_busy() {
 }
 
 #[tokio::test]
-async fn a_share_is_dropped_and_stays_away_until_all_are_reported_as_offline() {
+async fn dropped_clients_reconnect_only_after_all_are_reported_offline() {
     let world = World::default();
     let (broker, status) = (broker(&world, |_, _| 0).await, status(&world).await);
     let more = format!("--count 40 --share 25 --stay-away --status-url http://{} --status-rate 400", status.address);
@@ -134,7 +134,7 @@ async fn a_share_is_dropped_and_stays_away_until_all_are_reported_as_offline() {
 }
 
 #[tokio::test]
-async fn in_mqtt_5_a_busy_broker_is_tried_again_and_one_that_does_not_want_them_is_not() {
+async fn mqtt_5_clients_retry_when_busy_but_not_when_rejected() {
     let world = World::default();
     let broker = broker(&world, |id, nth| match (id, nth) {
         ("VIN0000001", 2) => 0x89,
@@ -152,7 +152,7 @@ async fn in_mqtt_5_a_busy_broker_is_tried_again_and_one_that_does_not_want_them_
 }
 
 #[tokio::test]
-async fn a_storm_of_fewer_clients_than_wanted_is_none() {
+async fn a_storm_fails_if_too_few_clients_connect() {
     let broker = broker(&World::default(), |id, _| if id == "VIN0000002" { 5 } else { 0 }).await;
     let failure = measure(&arguments(&broker, "--count 3")).await.unwrap_err();
     assert!(failure.messages()[0].contains("only 2 of 3 clients"), "{failure:?}");

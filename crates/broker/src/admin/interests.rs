@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_without_filters_goes_on_where_an_inbox_group_has_more() {
+    fn an_empty_page_has_a_cursor_if_an_inbox_group_has_more_filters() {
         let mut gathered = PageBuilder::default();
         gathered.add_node_page(None, here(&["z"]), false);
         gathered.add_inbox_page(
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_where_a_node_has_not_listed_more() {
+    fn a_page_ends_where_the_listing_of_a_node_was_truncated() {
         let mut gathered = PageBuilder::default();
         gathered.add_node_page(None, here(&["a", "c"]), true);
         gathered.add_node_page(Some(NodeId(2)), here(&["a", "b", "d"]), false);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_page_goes_on_nowhere_and_a_full_one_behind_its_last() {
+    fn a_full_page_has_a_cursor_and_the_last_page_has_none() {
         let gathered = |limit| {
             let mut gathered = PageBuilder::default();
             gathered.add_node_page(None, here(&["a", "b"]), false);

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_elsewhere_grows_from_nothing_to_its_bound() {
+    fn the_remote_publisher_delay_grows_from_zero_to_its_limit() {
         assert_eq!(Backpressure::default().remote_ack_delay(), None);
         let waits = [20, 200, 500, 1000].map(wait_at);
         let expected = [200, 20_000, 125_000, 500_000].map(|us| Some(Duration::from_micros(us)));

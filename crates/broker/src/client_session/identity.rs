@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_cut_or_of_a_later_version_name_nobody() {
+    fn truncated_or_newer_bytes_decode_to_no_identity() {
         for bytes in [&[][..], &[1, 2, 1], &[2, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0]] {
             assert!(SessionIdentity::from_bytes("ada", bytes).is_none());
         }

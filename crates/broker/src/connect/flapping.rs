@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn b_130_one_id_is_damped_and_others_are_not() {
+    fn b_130_only_the_flapping_client_id_is_throttled() {
         let flapping = FlappingLimit::default();
         let (a, b) = (ClientId::new("a").unwrap(), ClientId::new("b").unwrap());
         let at = |ms: u64| BootTime(1_000_000 + ms);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_up_is_asked_without_being_counted() {
+    fn checking_an_exhausted_limit_does_not_count_as_an_attempt() {
         let flapping = FlappingLimit::default();
         let (a, now) = (ClientId::new("a").unwrap(), BootTime(1_000_000));
         assert!(!flapping.is_exhausted(&a, 1, now) && !flapping.is_exhausted(&a, 1, now));

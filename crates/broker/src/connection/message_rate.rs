@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_pass_as_the_rate_has_won_back() {
+    fn messages_pass_as_tokens_refill() {
         let mut rate = MessageRate::default();
         assert_eq!(taken(&mut rate, 10, 5_000), 10, "a second's worth at once");
         assert_eq!(taken(&mut rate, 10, 5_099), 0);
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn one_a_second_is_one_a_second() {
+    fn a_rate_of_one_admits_one_message_per_second() {
         let mut rate = MessageRate::default();
         let all: usize = (0..10_000).map(|ms| usize::from(rate.try_acquire(1, BootTime(1_000 + ms)).is_ok())).sum();
         assert_eq!(all, 10);

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_waited_longest_are_asked_and_new_ones_are_left_in_peace() {
+    fn the_oldest_pending_sockets_are_evicted_and_new_ones_are_kept() {
         let mut room = PendingSockets::default();
         let asks: Vec<_> = (0..3).map(|_| Arc::new(Notify::new())).collect();
         let places: Vec<_> =
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_is_asked_in_small_parts() {
+    fn pending_sockets_are_evicted_in_small_batches() {
         let mut room = PendingSockets::default();
         let asks: Vec<_> = (0..2 * EVICTION_CONCURRENCY).map(|_| Arc::new(Notify::new())).collect();
         for ask in &asks {

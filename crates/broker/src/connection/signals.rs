@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_order_stands_and_a_lost_lease_silences_it() {
+    fn the_first_close_signal_wins_and_a_lost_lease_makes_it_silent() {
         let order = ConnectionSignals::default();
         assert_eq!((poll(&order), order.is_closing()), (Poll::Pending, false));
         assert!(order.request_close(CloseReason::Takeover));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn another_keep_alive_is_reported_once_and_behind_an_end() {
+    fn a_keep_alive_change_is_signalled_once_and_after_a_close() {
         let order = ConnectionSignals::default();
         order.change_keep_alive(60);
         order.change_keep_alive(90);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_connection_takes_no_order() {
+    fn a_closed_connection_ignores_signals() {
         let order = ConnectionSignals::default();
         order.mark_closed();
         assert!(!order.request_close(CloseReason::Kick));

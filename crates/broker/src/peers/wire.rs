@@ -310,7 +310,7 @@ mod tests {
 
     /// Nodes of two releases speak with each other.
     #[test]
-    fn version_1_is_read_and_written_as_ever() {
+    fn version_1_encoding_is_stable() {
         let wanted = || Subscription {
             filter: "f".to_owned(),
             qos: QoS::AtLeastOnce,

@@ -93,7 +93,7 @@ mod tests {
     use std::{cell::Cell, time::Instant};
 
     #[tokio::test]
-    async fn many_that_wait_ask_no_more_often_than_one_and_each_gets_its_turn() {
+    async fn many_waiters_poll_no_more_than_one_and_all_are_served() {
         const WAITING: usize = 100;
         const EVERY_MS: u64 = 3;
         let (began, admitted, asked) = (Instant::now(), Cell::new(0), Cell::new(0));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_overtaken_again_and_again_goes_all_the_same_and_without_a_grant_nobody_does() {
+    async fn an_overtaken_waiter_is_not_starved_and_none_passes_without_a_grant() {
         let refused = Cell::new(0);
         let owed = Cell::new(0);
         let charge = || {

@@ -59,7 +59,7 @@ async fn a_suspended_subscription_can_be_removed_or_replaced() {
 }
 
 #[tokio::test]
-async fn who_may_be_connected_no_more_is_closed() {
+async fn a_client_that_loses_connect_permission_is_disconnected() {
     let world = World::default();
     let held = world.connect("a").await;
     world.broker.access.recheck_all().await;

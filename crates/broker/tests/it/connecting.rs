@@ -74,7 +74,7 @@ async fn b_127_a_connect_over_the_rate_costs_no_authentication_and_no_claim() {
 }
 
 #[tokio::test]
-async fn b_130_a_client_that_connects_too_often_is_told_to_wait() {
+async fn b_130_a_client_that_connects_too_often_is_throttled() {
     let world = World::new(BrokerConfig { client_connects_per_minute: 2, ..BrokerConfig::default() });
     drop((world.connect("a").await, world.connect("a").await));
     assert_eq!(world.refused("a").await, ConnectRefusal::Flapping);
@@ -84,7 +84,7 @@ async fn b_130_a_client_that_connects_too_often_is_told_to_wait() {
 }
 
 #[tokio::test]
-async fn who_knows_but_the_id_of_a_client_cannot_keep_it_out() {
+async fn knowing_a_client_id_is_not_enough_to_lock_the_client_out() {
     let world = World::new(BrokerConfig { client_connects_per_minute: 2, ..BrokerConfig::default() });
     *world.admission.auth_error.lock().unwrap() = Some(AuthError::Rejected);
     for _ in 0..9 {
@@ -124,7 +124,7 @@ async fn b_130_two_clients_of_one_id_stop_displacing_each_other_and_the_last_sta
 }
 
 #[tokio::test]
-async fn connects_that_displace_nobody_are_no_takeovers() {
+async fn connects_without_an_existing_connection_do_not_count_as_takeovers() {
     let world = World::new(BrokerConfig { client_takeovers_per_minute: 1, ..BrokerConfig::default() });
     for _ in 0..3 {
         world.connect("a").await.release(DisconnectReason::Normal);
@@ -132,7 +132,7 @@ async fn connects_that_displace_nobody_are_no_takeovers() {
 }
 
 #[tokio::test]
-async fn a_will_that_may_not_be_published_keeps_its_client_out() {
+async fn an_unauthorized_will_rejects_the_connect() {
     let world = World::default();
     let refused = world.broker.connector.connect(with_will("forbidden/x"), crate::world::peer()).await.unwrap_err();
     assert_eq!(refused, ConnectRefusal::NotAuthorized);
@@ -144,7 +144,7 @@ fn with_will(topic: &str) -> ConnectRequest {
 }
 
 #[tokio::test]
-async fn a_will_for_a_topic_of_the_brokers_own_is_left_out_and_its_client_comes_in() {
+async fn a_will_on_a_reserved_topic_is_dropped_and_the_connect_succeeds() {
     for topic in ["$SYS/broker/connection/edge-1/state", "$events/x"] {
         let world = World::default();
         drop(world.broker.connector.connect(with_will(topic), crate::world::peer()).await.unwrap());
@@ -153,7 +153,7 @@ async fn a_will_for_a_topic_of_the_brokers_own_is_left_out_and_its_client_comes_
 }
 
 #[tokio::test]
-async fn a_lease_lost_while_the_claim_waits_gives_nothing_but_the_close_and_a_release() {
+async fn losing_the_lease_during_a_claim_closes_silently_and_releases() {
     let world = World::default();
     world.store.hold();
     let mut connecting = world.connecting("a");
@@ -222,7 +222,7 @@ async fn b_069_the_queue_of_one_id_is_bounded() {
 }
 
 #[tokio::test]
-async fn connects_under_way_are_bounded_in_all() {
+async fn total_in_flight_connects_are_limited() {
     let world = World::new(BrokerConfig { connects_waiting: 2, ..BrokerConfig::default() });
     world.store.hold();
     let (mut a, mut b) = (world.connecting("a"), world.connecting("b"));
@@ -235,7 +235,7 @@ async fn connects_under_way_are_bounded_in_all() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_while_its_claim_waits_gives_up_the_claim_and_the_turn() {
+async fn a_disconnect_during_a_claim_frees_the_claim_and_the_client_id_lock() {
     // CONNECT handled for a closed socket.
     let world = World::default();
     world.store.hold();
@@ -253,7 +253,7 @@ async fn a_client_that_goes_away_while_its_claim_waits_gives_up_the_claim_and_th
 }
 
 #[tokio::test]
-async fn a_turn_given_to_one_who_has_gone_is_passed_on() {
+async fn the_client_id_lock_skips_a_cancelled_waiter() {
     let world = World::default();
     world.store.hold();
     let mut waiting: Vec<_> = (0..4).map(|_| world.connecting("a")).collect();
@@ -279,7 +279,7 @@ async fn b_077_a_claim_that_never_answers_ends_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn a_claim_ended_before_its_answer_arrives_is_no_connection() {
+async fn a_claim_that_ends_before_its_response_opens_no_connection() {
     let world = World::default();
     world.store.hold();
     let mut connecting = world.connecting("a");

@@ -64,7 +64,7 @@ fn wanted(filter: &str) -> Subscription {
 }
 
 #[tokio::test]
-async fn subscriptions_are_seen_made_and_taken_on_the_node_that_is_asked() {
+async fn subscriptions_are_listed_added_and_removed_on_the_local_node() {
     let world = asked(Vec::new());
     let held = world.connect("c").await;
     let broker = world.broker.clone();
@@ -82,7 +82,7 @@ async fn subscriptions_are_seen_made_and_taken_on_the_node_that_is_asked() {
 }
 
 #[tokio::test]
-async fn and_on_another_node() {
+async fn subscriptions_are_listed_added_and_removed_on_a_remote_node() {
     let (there, elsewhere) = (World::default(), World::default());
     let held = there.connect("c").await;
     there.subscribe(&held, "own");
@@ -100,7 +100,7 @@ async fn and_on_another_node() {
 }
 
 #[tokio::test]
-async fn what_the_client_itself_may_not_is_refused() {
+async fn an_operator_cannot_add_a_subscription_denied_to_the_client() {
     let world = asked(Vec::new());
     let _held = world.connect("c").await;
     *world.admission.forbidden.lock().unwrap() = Some("secret".into());
@@ -115,7 +115,7 @@ async fn what_the_client_itself_may_not_is_refused() {
 }
 
 #[tokio::test]
-async fn a_session_without_a_connection_can_be_seen_and_lightened_and_not_subscribed() {
+async fn an_offline_session_allows_list_and_unsubscribe_but_not_subscribe() {
     let there = World::default();
     let held = there.connect_for("c", false, 60).await;
     there.subscribe(&held, "own");
@@ -131,7 +131,7 @@ async fn a_session_without_a_connection_can_be_seen_and_lightened_and_not_subscr
 }
 
 #[tokio::test]
-async fn the_session_of_the_latest_claim_counts_and_a_silent_node_might_have_it() {
+async fn session_lookup_uses_the_latest_claim_and_reports_unresponsive_nodes() {
     let (early, late) = (World::default(), World::default());
     let first = early.connect_for("c", false, 60).await;
     early.subscribe(&first, "early");
@@ -157,7 +157,7 @@ async fn the_session_of_the_latest_claim_counts_and_a_silent_node_might_have_it(
 }
 
 #[tokio::test]
-async fn a_kick_ends_the_session_too_where_that_is_asked_for() {
+async fn a_kick_optionally_deletes_the_session() {
     let there = World::default();
     let held = there.connect_for("c", false, 60).await;
     let world = asked(vec![Some(there.broker.clone())]);
@@ -186,7 +186,7 @@ async fn a_retried_kick_succeeds_once_the_client_is_offline() {
 }
 
 #[tokio::test]
-async fn who_comes_back_meanwhile_keeps_the_session() {
+async fn a_client_that_reconnects_during_a_kick_keeps_its_session() {
     let there = World::default();
     let held = there.connect_for("c", false, 60).await;
     let world = asked(vec![Some(there.broker.clone()), None]);
@@ -197,7 +197,7 @@ async fn who_comes_back_meanwhile_keeps_the_session() {
 }
 
 #[tokio::test]
-async fn what_is_retained_comes_with_a_subscription_that_an_operator_makes() {
+async fn a_subscription_added_by_an_operator_gets_retained_messages() {
     let store = Arc::new(crate::fakes::FakeRetained::default());
     store.kept.lock().unwrap().push(message_at("a", QoS::AtLeastOnce));
     let world = World::with(Extensions { retained: Some(store), ..Extensions::default() });

@@ -89,7 +89,7 @@ async fn b_010_sockets_sockets_before_connack_and_sessions_are_counted_apart() {
 }
 
 #[tokio::test]
-async fn b_129_acceptance_waits_for_sockets_before_connack() {
+async fn b_129_accept_pauses_at_the_limit_of_sockets_awaiting_connack() {
     let world = World::default();
     let mut a = world.broker.sockets.open();
     let b = world.broker.sockets.open();

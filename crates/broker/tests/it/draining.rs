@@ -95,7 +95,7 @@ async fn a_drain_ends_at_its_budget_even_if_a_socket_does_not_close() {
 }
 
 #[tokio::test]
-async fn a_connect_under_way_when_the_drain_begins_is_refused_and_released() {
+async fn a_connect_in_flight_at_drain_start_is_rejected_and_released() {
     let world = World::default();
     world.store.hold();
     let mut connecting = world.connecting("a");
@@ -111,7 +111,7 @@ async fn a_connect_under_way_when_the_drain_begins_is_refused_and_released() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_lease_closes_every_connection_without_a_word() {
+async fn lease_expiry_closes_every_connection_silently() {
     let world = World::default();
     let clients = clients(&world, 3).await;
     world.broker.publisher.publish(clients[0].1.connection(), &crate::world::message("x"), None);
@@ -132,7 +132,7 @@ async fn the_end_of_the_lease_closes_every_connection_without_a_word() {
 }
 
 #[tokio::test]
-async fn a_lost_lease_silences_a_farewell_that_was_ordered_before() {
+async fn a_lost_lease_suppresses_a_pending_disconnect_packet() {
     let world = World::default();
     let clients = clients(&world, 1).await;
     world.broker.drainer.close_all(DisconnectReason::ServerShutdown);

@@ -43,7 +43,7 @@ async fn a_connection_ends_when_its_credentials_do() {
 }
 
 #[tokio::test]
-async fn credentials_that_are_over_at_once_end_the_connection_too() {
+async fn immediately_expiring_credentials_close_the_connection() {
     let world = World::default();
     let _running = running(&world);
     *world.admission.expires_at_ms.lock().unwrap() = Some(1);

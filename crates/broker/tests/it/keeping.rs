@@ -7,7 +7,7 @@ use rollcall_session::{CloseReason, Outgoing, Packet};
 use rollcall_types::{DisconnectReason, Epoch, Incarnation, QoS};
 
 #[tokio::test]
-async fn a_session_is_kept_for_its_expiry_and_takes_messages_meanwhile() {
+async fn an_offline_session_queues_messages_until_it_expires() {
     let world = World::default();
     let first = world.connect_for("a", true, 100).await;
     world.subscribe_at(&first, "t", QoS::ExactlyOnce);
@@ -87,7 +87,7 @@ async fn b_051_a_session_of_expiry_zero_ends_at_a_takeover() {
 }
 
 #[tokio::test]
-async fn a_takeover_hands_over_what_waits_and_what_is_under_way_whoever_ends_first() {
+async fn a_takeover_transfers_queued_and_in_flight_messages_in_either_close_order() {
     for old_ends_first in [true, false] {
         let world = World::default();
         let old = world.connect_for("a", true, 100).await;
@@ -143,7 +143,7 @@ async fn b_158_another_account_never_gets_a_session() {
 
 /// Or the client id would be kept for its account long after there was anything to guard.
 #[tokio::test]
-async fn a_session_that_ends_otherwise_than_its_claim_said_is_recorded_so_before_the_release() {
+async fn a_changed_session_expiry_is_recorded_before_the_release() {
     let world = World::default();
     world.connect_for("kept", true, 100).await.release(DisconnectReason::Normal);
     world.connect_for("none", true, 0).await.release(DisconnectReason::Normal);
@@ -160,7 +160,7 @@ async fn a_session_that_ends_otherwise_than_its_claim_said_is_recorded_so_before
 }
 
 #[tokio::test]
-async fn a_shared_subscription_prefers_members_that_are_there() {
+async fn a_shared_subscription_prefers_connected_members() {
     let world = World::default();
     let away = world.connect_for("away", true, 100).await;
     let here = world.connect_for("here", true, 100).await;
@@ -181,7 +181,7 @@ async fn a_shared_subscription_prefers_members_that_are_there() {
 }
 
 #[tokio::test]
-async fn what_a_member_leaves_unacknowledged_when_its_session_ends_goes_to_another() {
+async fn unacknowledged_messages_of_an_ended_session_go_to_another_member() {
     let world = World::default();
     let first = world.connect_for("first", true, 0).await;
     world.subscribe_at(&first, "$share/g/t", QoS::AtLeastOnce);

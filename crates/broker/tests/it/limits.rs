@@ -29,7 +29,7 @@ fn assert_counted(metrics: &str, kind: &str, times: u64) {
 }
 
 #[test]
-fn a_client_that_publishes_too_much_is_over_quota_and_takes_nothing_from_others() {
+fn a_client_over_its_publish_quota_does_not_affect_others() {
     let config = BrokerConfig { client_messages_per_second: 2, ..BrokerConfig::default() };
     let metrics = metrics_after(config, async |world| {
         world.lease.is_frozen.store(true, Ordering::SeqCst);
@@ -52,7 +52,7 @@ fn a_client_that_publishes_too_much_is_over_quota_and_takes_nothing_from_others(
 }
 
 #[test]
-fn a_filter_too_many_is_refused_with_0x97() {
+fn a_filter_over_the_limit_is_rejected_with_0x97() {
     let config = BrokerConfig { client_filters: 1, ..BrokerConfig::default() };
     let metrics = metrics_after(config, async |world| {
         let a = world.connect("a").await;
@@ -65,7 +65,7 @@ fn a_filter_too_many_is_refused_with_0x97() {
 }
 
 #[test]
-fn a_client_that_acknowledges_nothing_gets_as_many_as_it_takes() {
+fn unacknowledged_deliveries_stop_at_the_in_flight_limit() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         let a = world.connect("a").await;
         world.subscribe_at(&a, "t", QoS::AtLeastOnce);
@@ -94,7 +94,7 @@ fn a_queue_is_bounded_in_bytes() {
 }
 
 #[test]
-fn what_waits_for_clients_that_are_away_is_bounded_for_the_node() {
+fn offline_queues_share_a_node_wide_limit() {
     let config = BrokerConfig { queue_memory_bytes: 1500, ..BrokerConfig::default() };
     let metrics = metrics_after(config, async |world| {
         let online = world.connect("online").await;
@@ -132,7 +132,7 @@ fn connects_and_takeovers_of_one_id_are_counted_apart() {
 }
 
 #[test]
-fn limits_that_the_machine_of_a_connection_finds_reached_are_counted_by_name() {
+fn limits_hit_in_the_connection_state_machine_are_counted_by_name() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         for limit in ClientLimit::ALL {
             world.broker.publisher.count_limit_reached(limit);
@@ -144,7 +144,7 @@ fn limits_that_the_machine_of_a_connection_finds_reached_are_counted_by_name() {
 }
 
 #[test]
-fn one_connection_too_many_is_refused_and_a_newer_one_of_a_client_that_is_there_is_not() {
+fn the_connection_limit_rejects_new_clients_but_allows_takeovers() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         world.broker.limits.set_shares(2, usize::MAX);
         let (a, _b) = (world.connect("a").await, world.connect("b").await);
@@ -164,7 +164,7 @@ fn one_connection_too_many_is_refused_and_a_newer_one_of_a_client_that_is_there_
 }
 
 #[test]
-fn of_connections_that_come_at_once_no_more_get_in_than_there_is_room_for() {
+fn concurrent_connects_do_not_exceed_the_connection_limit() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         world.broker.limits.set_shares(2, usize::MAX);
         world.store.hold();
@@ -187,7 +187,7 @@ fn of_connections_that_come_at_once_no_more_get_in_than_there_is_room_for() {
 }
 
 #[test]
-fn one_subscription_too_many_on_this_node_is_refused_with_0x97_whoever_makes_it() {
+fn the_node_subscription_limit_returns_0x97_to_every_caller() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         world.broker.limits.set_shares(usize::MAX, 2);
         let (a, b) = (world.connect("a").await, world.connect("b").await);
@@ -219,7 +219,7 @@ async fn over_its_rate_a_connect_with_a_will_is_refused_and_one_without_is_not()
 }
 
 #[tokio::test]
-async fn over_their_rates_nothing_is_subscribed_and_nothing_unsubscribed() {
+async fn subscribe_and_unsubscribe_are_rejected_over_their_rate_limits() {
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "t");

@@ -30,7 +30,7 @@ fn subscribe_shared(world: &World, held: &HeldClaim) {
 }
 
 #[tokio::test]
-async fn a_session_comes_with_its_queue_and_its_subscriptions() {
+async fn a_session_migrates_with_its_queue_and_subscriptions() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     subscribe_shared(&pair.old, &held);
@@ -51,7 +51,7 @@ async fn a_session_comes_with_its_queue_and_its_subscriptions() {
 }
 
 #[tokio::test]
-async fn what_is_under_way_is_sent_again_under_its_identifier() {
+async fn in_flight_messages_are_resent_with_their_packet_ids() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::ExactlyOnce);
     pair.old.broker.delivery.deliver_local(message_at("a", QoS::ExactlyOnce));
@@ -72,7 +72,7 @@ async fn what_is_under_way_is_sent_again_under_its_identifier() {
 }
 
 #[tokio::test]
-async fn what_arrives_on_the_way_is_neither_lost_nor_doubled() {
+async fn messages_during_migration_are_neither_lost_nor_duplicated() {
     let late = [
         (true, "only/old", QoS::AtLeastOnce),
         (true, "both", QoS::ExactlyOnce),
@@ -88,7 +88,7 @@ async fn what_arrives_on_the_way_is_neither_lost_nor_doubled() {
 }
 
 #[tokio::test]
-async fn nothing_is_flushed_before_the_others_know_of_the_new_place() {
+async fn the_flush_waits_until_peers_have_the_new_routes() {
     let board = Arc::new(FakeBoard::default());
     let (pair, held) = Pair::announcing(&[(true, "a", QoS::AtLeastOnce)], &board).await;
     let known = board.others();
@@ -117,7 +117,7 @@ async fn nothing_is_flushed_before_the_others_know_of_the_new_place() {
 }
 
 #[tokio::test]
-async fn a_session_of_an_earlier_claim_does_not_come() {
+async fn a_session_of_an_earlier_claim_is_not_migrated() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
@@ -130,7 +130,7 @@ async fn a_session_of_an_earlier_claim_does_not_come() {
 }
 
 #[tokio::test]
-async fn a_client_whose_node_does_not_answer_is_told_to_try_again_and_has_lost_nothing() {
+async fn an_unresponsive_old_node_causes_a_retryable_error_without_loss() {
     let (pair, held) = Pair::with(&[], true).await;
     let epoch = held.connection().epoch();
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
@@ -152,7 +152,7 @@ async fn a_client_whose_node_does_not_answer_is_told_to_try_again_and_has_lost_n
 
 /// The others wait for it no more, so what they acknowledge may be missing there.
 #[tokio::test]
-async fn a_node_without_a_lease_gives_no_session_away() {
+async fn a_node_without_a_lease_transfers_no_session() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ServerShutdown);
@@ -162,7 +162,7 @@ async fn a_node_without_a_lease_gives_no_session_away() {
 }
 
 #[tokio::test]
-async fn a_drain_waits_for_the_sessions_that_go_along() {
+async fn a_drain_waits_for_migrating_sessions() {
     let (pair, held) = Pair::of_two().await;
     let mut draining =
         Box::pin(pair.old.broker.drainer.begin(CloseReason::Shutdown, None).finish(Duration::from_secs(10)));
@@ -175,7 +175,7 @@ async fn a_drain_waits_for_the_sessions_that_go_along() {
 }
 
 #[tokio::test]
-async fn a_session_stays_where_it_is_until_its_new_place_is_known() {
+async fn the_old_node_keeps_a_session_until_its_new_location_is_known() {
     let board = Arc::new(FakeBoard::default());
     let (pair, held) = Pair::announcing(&[], &board).await;
     board.others().send_replace(Some(false));
@@ -186,7 +186,7 @@ async fn a_session_stays_where_it_is_until_its_new_place_is_known() {
 }
 
 #[tokio::test]
-async fn a_client_whose_node_is_counted_out_begins_anew() {
+async fn a_client_of_a_fenced_node_gets_a_new_session() {
     let (pair, held) = Pair::with(&[], true).await;
     held.release(DisconnectReason::ConnectionLost);
     pair.links.fenced.store(true, Ordering::SeqCst);
@@ -197,7 +197,7 @@ async fn a_client_whose_node_is_counted_out_begins_anew() {
 }
 
 #[tokio::test]
-async fn a_client_that_keeps_no_session_is_not_kept_out_by_a_silent_node() {
+async fn an_unresponsive_node_does_not_block_a_client_without_a_persistent_session() {
     let (pair, held) = Pair::with(&[], true).await;
     held.release(DisconnectReason::ConnectionLost);
     let anew = pair.new.connect_for("c", false, 0).await;
@@ -205,7 +205,7 @@ async fn a_client_that_keeps_no_session_is_not_kept_out_by_a_silent_node() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_lost_is_asked_for_again() {
+async fn a_transfer_request_is_retried_after_a_lost_response() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
@@ -219,7 +219,7 @@ async fn an_answer_that_is_lost_is_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_session_that_could_not_be_brought_is_still_at_its_node() {
+async fn a_failed_migration_leaves_the_session_on_its_old_node() {
     let (pair, held) = Pair::of_two().await;
     let epoch = held.connection().epoch();
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
@@ -238,7 +238,7 @@ async fn a_session_that_could_not_be_brought_is_still_at_its_node() {
 }
 
 #[tokio::test]
-async fn a_clean_start_that_served_elsewhere_leaves_a_session_behind_for_good() {
+async fn a_clean_start_on_another_node_permanently_discards_the_old_session() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
@@ -249,7 +249,7 @@ async fn a_clean_start_that_served_elsewhere_leaves_a_session_behind_for_good() 
 }
 
 #[tokio::test]
-async fn an_equal_message_that_is_another_one_is_delivered_too() {
+async fn distinct_messages_with_equal_content_are_both_delivered() {
     let board = Arc::new(FakeBoard::default());
     let (pair, held) = Pair::announcing(&[], &board).await;
     pair.old.subscribe_at(&held, "a", QoS::ExactlyOnce);
@@ -280,7 +280,7 @@ async fn an_equal_message_that_is_another_one_is_delivered_too() {
 }
 
 #[tokio::test]
-async fn what_a_shared_subscription_brought_goes_to_another_member_also_after_a_move() {
+async fn shared_messages_are_redistributed_even_after_a_migration() {
     let (pair, held) = Pair::of_two().await;
     subscribe_shared(&pair.old, &held);
     held.release(DisconnectReason::ConnectionLost);
@@ -308,7 +308,7 @@ fn sends(held: &HeldClaim) -> Vec<Effect> {
 }
 
 #[tokio::test]
-async fn a_session_moves_when_it_is_known_what_became_of_its_clients_messages() {
+async fn migration_waits_for_the_results_of_pending_publishes() {
     let (pair, held) = Pair::of_two().await;
     assert!(matches!(sends(&held)[..], [Effect::Publish { .. }]));
     let connection = held.connection().clone();
@@ -343,7 +343,7 @@ impl EventProgress for Progress {
 }
 
 #[tokio::test]
-async fn events_that_the_new_node_tells_no_more_come_from_the_old_one() {
+async fn the_old_node_supplies_events_that_the_new_node_has_passed() {
     let (old, new) = (Arc::new(Progress::default()), Arc::new(Progress::default()));
     let with =
         |progress: &Arc<Progress>| Extensions { event_progress: Some(progress.clone()), ..Extensions::default() };
@@ -384,7 +384,7 @@ async fn a_clean_start_elsewhere_ends_the_session_of_the_connection_it_displaces
 }
 
 #[tokio::test]
-async fn a_connect_that_is_given_up_on_the_way_leaves_the_session_whole() {
+async fn a_connect_cancelled_during_migration_leaves_the_session_intact() {
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);

@@ -34,7 +34,7 @@ async fn a_socket_whose_epoch_is_not_current_is_closed_after_the_grace() {
 }
 
 #[tokio::test]
-async fn what_agrees_or_agrees_again_within_the_grace_is_left_alone() {
+async fn state_that_is_consistent_within_the_grace_period_is_not_repaired() {
     let world = world();
     let held = world.connect("a").await;
     let claims = || vec![(id("a"), held.connection().epoch())];
@@ -49,7 +49,7 @@ async fn what_agrees_or_agrees_again_within_the_grace_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_claim_whose_connect_is_still_under_way_is_no_ghost() {
+async fn the_claim_of_an_in_flight_connect_is_not_orphaned() {
     let world = world();
     world.store.hold();
     let mut connecting = world.connecting("a");

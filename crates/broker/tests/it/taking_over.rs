@@ -7,7 +7,7 @@ use rollcall_session::CloseReason;
 use rollcall_types::{DisconnectReason, Epoch};
 
 #[tokio::test]
-async fn b_062_b_081_the_old_connection_is_told_at_once_and_the_new_one_serves() {
+async fn b_062_b_081_a_takeover_notifies_the_old_connection_immediately_and_serves_the_new_one() {
     let world = World::default();
     let old = world.connect("a").await;
     let new = world.connect("a").await;
@@ -42,7 +42,7 @@ async fn b_078_b_083_b_089_the_end_of_the_old_connection_does_not_touch_the_new_
 }
 
 #[tokio::test]
-async fn b_091_the_store_may_tell_of_the_takeover_before_or_after_the_new_claim_is_answered() {
+async fn b_091_the_takeover_notification_may_precede_or_follow_the_claim_response() {
     for store_first in [true, false] {
         let world = World::default();
         let old = world.connect("a").await;
@@ -87,7 +87,7 @@ async fn the_old_connection_may_be_gone_before_the_new_claim_is_answered() {
 }
 
 #[tokio::test]
-async fn a_takeover_elsewhere_a_kick_and_a_lost_node_are_told_each_in_its_way() {
+async fn remote_takeover_kick_and_node_loss_have_distinct_close_reasons() {
     let world = World::default();
     for (kind, order) in [
         (ClaimEndReason::Takeover, CloseReason::Takeover),
@@ -108,7 +108,7 @@ async fn a_takeover_elsewhere_a_kick_and_a_lost_node_are_told_each_in_its_way() 
 }
 
 #[tokio::test]
-async fn the_end_of_a_later_claim_ends_a_connection_that_had_not_heard_of_its_own() {
+async fn the_end_of_a_later_claim_closes_a_connection_that_missed_its_takeover() {
     let world = World::default();
     let held = world.connect("a").await;
     let later = Epoch(held.connection().epoch().0 + 2);

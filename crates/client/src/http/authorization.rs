@@ -10,7 +10,7 @@ pub fn basic(username: &str, password: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn user0_and_secret0_give_the_value_of_the_reference() {
+    fn the_basic_auth_header_matches_the_reference_value() {
         assert_eq!(super::basic("user0", "secret0"), "Basic dXNlcjA6c2VjcmV0MA==");
     }
 }

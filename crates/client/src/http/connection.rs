@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silence_ends_at_the_deadline_and_not_before() {
+    async fn a_request_times_out_exactly_at_its_deadline() {
         let server = serve(async |mut stream| {
             let mut ignored = Vec::new();
             let _ = stream.read_to_end(&mut ignored).await;
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_listening_a_cut_answer_and_garbage_are_told_apart() {
+    async fn connect_failure_truncation_and_garbage_are_distinct_errors() {
         let server = serve(async |stream| drop(stream)).await;
         let mut connection = HttpConnection::open(server.address, soon()).await.unwrap();
         let failed = connection.exchange(REQUEST, soon()).await;

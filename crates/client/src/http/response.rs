@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn whether_a_connection_goes_on_follows_version_and_header() {
+    fn connection_reuse_depends_on_version_and_header() {
         for (head, expected) in [
             ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", true),
             ("HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n", false),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_http_is_refused() {
+    fn a_non_http_response_is_rejected() {
         for head in [
             "SSH-2.0-x\r\n\r\n",
             "HTTP/2 200 OK\r\n\r\n",

@@ -70,7 +70,7 @@ mod tests {
     use super::PlainUrl;
 
     #[test]
-    fn host_port_and_base_are_taken_apart() {
+    fn a_url_is_split_into_host_port_and_base_path() {
         for (url, host, port, base) in [
             ("http://127.0.0.1:8181", "127.0.0.1", 8181, ""),
             ("http://n1.example/", "n1.example", 80, ""),
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_plain_http_is_refused_with_a_sentence() {
+    fn a_url_that_is_not_plain_http_is_rejected_with_a_message() {
         for (url, why) in [
             ("https://a", "only http is supported"),
             ("a:8080", "must begin with http://"),

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connect_is_as_the_standard_draws_it() {
+    fn connect_encoding_matches_the_specification() {
         let connect = Connect::new(Version::V311, "a").will("w", "x", 1, true);
         let body = [&[0, 4][..], b"MQTT", &[4, 0b0010_1110, 1, 44, 0, 1], b"a", &[0, 1], b"w", &[0, 1], b"x"].concat();
         assert_eq!(connect.bytes(), packet(0x10, &body));

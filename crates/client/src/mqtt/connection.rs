@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_device_notices_that_it_was_sent_away() {
+    async fn a_device_detects_a_server_disconnect() {
         let server = serve(async |mut stream| {
             take_connect(&mut stream).await;
             stream.write_all(&[0x20, 2, 0, 0]).await.unwrap();
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_way_to_be_refused_has_its_name() {
+    async fn every_connect_rejection_has_a_name() {
         for (answer, expected) in [
             (&[0x20, 2, 0, 5][..], "connack_5"),
             (&[0x30, 2, 0, 0], "malformed"),
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connack_of_mqtt_5_is_read_with_its_words_and_says_whether_to_try_again() {
+    async fn an_mqtt_5_connack_yields_its_reason_string_and_retryability() {
         let long = [&[0x20, 0x8c, 0x01, 0, 0x89, 0x88, 0x01][..], &[0x1f, 0, 133], &[b'x'; 133]].concat();
         for (answer, refused) in [
             (long, Some(("connack_137", true))),

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_handshake_of_qos_2_goes_on_unless_it_is_refused() {
+    fn the_qos_2_handshake_continues_unless_rejected() {
         let pubrec = read(&[0x50, 2, 2, 1]);
         assert_eq!((pubrec.acknowledgement(), pubrec.answer(Version::V5)), (Some((513, 0)), Some(vec![0x62, 2, 2, 1])));
         let refused = read(&[0x50, 3, 2, 1, 0x97]);

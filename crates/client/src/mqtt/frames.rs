@@ -104,7 +104,7 @@ mod tests {
     use super::{Frames, PUBLISH, PUBREL, acknowledge, publish};
 
     #[tokio::test]
-    async fn what_is_written_is_cut_into_the_same_packets_however_it_arrives() {
+    async fn framing_is_independent_of_chunk_boundaries() {
         let mut bytes = Vec::new();
         publish(&mut bytes, "a/b", 0, 0, b"zero");
         publish(&mut bytes, "a/b", 2, 513, &[7; 300]);
@@ -131,14 +131,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_without_an_end_is_refused() {
+    async fn an_unterminated_remaining_length_is_rejected() {
         let mut frames = Frames::default();
         frames.fill(&mut &[0x30, 0x80, 0x80, 0x80, 0x80][..]).await.unwrap();
         assert!(frames.next_frame().is_err());
     }
 
     #[test]
-    fn a_subscribe_is_as_the_standard_draws_it() {
+    fn subscribe_encoding_matches_the_specification() {
         let mut bytes = Vec::new();
         bytes.extend(crate::mqtt::subscribe(crate::mqtt::Version::V311, 1, &[("a/#", 1)]));
         assert_eq!(bytes, [&[0x82, 8, 0, 1, 0, 3][..], b"a/#", &[1]].concat());

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_back() {
+    fn integers_round_trip() {
         for number in [0, 127, 128, 16_384, 268_435_455] {
             let bytes = variable(number);
             assert_eq!(read_variable(&bytes), Some((number, bytes.len())));

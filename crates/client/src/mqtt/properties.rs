@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_are_found_behind_others_and_put_in_place_of_others() {
+    fn properties_can_be_found_and_replaced_at_any_position() {
         let list = [0x0B, 0x80, 0x01, USER, 0, 1, b'a', 0, 1, b'b', ALIAS, 1, 2];
         assert_eq!(number(&list, ALIAS), Some(258));
         assert_eq!(values(&list, USER), [[0, 1, b'a', 0, 1, b'b']]);

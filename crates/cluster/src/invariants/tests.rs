@@ -99,7 +99,7 @@ fn member(state: &mut ClusterState, node: u64) -> &mut crate::Member {
 }
 
 #[test]
-fn every_broken_promise_about_one_state_is_named() {
+fn every_state_invariant_violation_is_reported() {
     let spoils: [(&str, Spoil); 11] = [
         ("members_are_distinct", |state| member(state, 2).name = NodeName("n1".to_owned())),
         ("members_are_distinct", |state| member(state, 2).directory = DirectoryId([1; 16])),
@@ -124,7 +124,7 @@ fn every_broken_promise_about_one_state_is_named() {
 }
 
 #[test]
-fn every_broken_promise_about_a_step_is_named() {
+fn every_transition_invariant_violation_is_reported() {
     let spoils: [(&str, Spoil); 9] = [
         ("incarnations_only_grow", |state| member(state, 1).incarnation = Incarnation(1)),
         ("retired_never_revives", |state| member(state, 1).retired = Incarnation(0)),
@@ -150,7 +150,7 @@ fn every_broken_promise_about_a_step_is_named() {
 }
 
 #[test]
-fn every_promise_is_in_the_list_of_names() {
+fn every_invariant_is_in_the_name_list() {
     let spoilt: [Spoil; 9] = [
         |state| member(state, 2).name = NodeName("n1".to_owned()),
         |state| member(state, 2).retired = Incarnation(7),

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_blocks_whom_it_names_until_it_expires() {
+    fn a_block_rule_applies_to_matching_clients_until_it_expires() {
         let compiled = CompiledBlockRules::new(&[
             rule("ids", BlockKind::ClientId, "bad?-*", &["bad1-good*"], None),
             rule("users", BlockKind::Username, "mallory", &[], Some(1_000)),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_is_none_in_a_block_rule_and_what_cannot_be_read_blocks_everybody() {
+    fn block_rules_treat_variables_as_text_and_fail_closed() {
         let literal = CompiledBlockRules::new(&[rule("v", BlockKind::ClientId, "${ClientId}", &[], None)]);
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         assert_eq!(literal.find_blocking_rule(Some("c"), "", here, ClusterTime(0)), None);

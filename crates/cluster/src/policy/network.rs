@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_contain_the_addresses_of_their_family() {
+    fn cidr_blocks_contain_only_addresses_of_their_family() {
         assert!(contains("10.1.0.0/16", "10.1.255.3"));
         assert!(contains("10.1.77.1/16", "10.1.255.3"), "host bits of the block do not matter");
         assert!(!contains("10.1.0.0/16", "10.2.0.1"));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_block_is_refused() {
+    fn an_invalid_cidr_block_is_rejected() {
         for text in ["", "10.0.0.0/33", "10.0.0.0/-1", "10.0.0.0/", "10.0.0.0/+8", "10.0.0", "::/129", "lab.example"] {
             assert_eq!(Network::parse(text), Err(PolicyError::InvalidAddress(text.to_owned())), "{text}");
         }

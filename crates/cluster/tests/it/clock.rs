@@ -54,7 +54,7 @@ fn the_wall_clock_counts_only_until_the_first_entry() {
 }
 
 #[test]
-fn a_restart_goes_on_from_the_last_applied_time() {
+fn the_clock_resumes_from_the_last_applied_time_after_a_restart() {
     let clock = ClusterClock::new(ClusterTime(700), BootTime(5), ClusterTime(9_000_000));
     assert_eq!(clock.at(BootTime(35)), ClusterTime(730));
 }

@@ -439,12 +439,12 @@ fn the_model_notices_a_deposed_leader_that_prolongs_a_lease() {
 }
 
 #[test]
-fn the_model_notices_an_acknowledgement_of_what_was_found_over() {
+fn the_model_detects_renewal_of_an_expired_lease() {
     assert!(notices(leases(Shells::AcknowledgeWhatIsOver)));
 }
 
 #[test]
-fn the_model_notices_an_acknowledgement_of_what_the_log_may_call_silent() {
+fn the_model_detects_renewal_for_a_node_that_may_be_logged_as_silent() {
     assert!(notices(leases(Shells::AcknowledgeWhatIsSilent)));
 }
 

@@ -67,7 +67,7 @@ fn told(decision: BootstrapDecision) -> String {
 
 // Two clusters are never formed out of one set of nodes.
 #[test]
-fn an_empty_node_founds_joins_or_waits() {
+fn an_empty_node_bootstraps_joins_or_waits() {
     let text = include_str!("../transcripts/formation.txt");
     let mut known = BTreeMap::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("node ")) {
@@ -115,7 +115,7 @@ fn the_order_and_case_of_seeds_do_not_matter() {
 
 proptest! {
     #[test]
-    fn all_founders_come_to_the_same_plan(
+    fn all_bootstrap_nodes_compute_the_same_plan(
         names in proptest::collection::btree_set("[a-z]{1,4}", 1..8),
         order in any::<proptest::sample::Index>(),
     ) {
@@ -136,7 +136,7 @@ proptest! {
     }
 
     #[test]
-    fn other_directories_make_another_cluster(first in 1_u8..100, second in 101_u8..) {
+    fn different_data_directories_give_a_different_cluster_id(first in 1_u8..100, second in 101_u8..) {
         let mut one = hello("n1", first);
         let mut other = hello("n1", second);
         one.expect_nodes = 1;

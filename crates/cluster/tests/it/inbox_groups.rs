@@ -41,7 +41,7 @@ fn both() -> [GroupId; 2] {
 }
 
 #[test]
-fn nothing_is_founded_unless_every_member_was_asked() {
+fn inbox_groups_are_created_only_after_every_member_was_checked() {
     let mut cluster = two_members();
     assert_eq!(cluster.apply(ClusterChange::FoundInboxes { asked: [OLD].into() }), ClusterOutcome::Unchanged);
     assert!(!cluster.state.hosts(GroupId::inbox_group(INBOXES), OLD));
@@ -51,7 +51,7 @@ fn nothing_is_founded_unless_every_member_was_asked() {
 }
 
 #[test]
-fn only_first_voters_may_begin_a_log_and_nobody_once_there_is_one() {
+fn only_initial_voters_may_bootstrap_a_log_and_only_once() {
     let mut cluster = two_members();
     cluster.apply(found());
     cluster.apply(place(&[NEW]));
@@ -91,7 +91,7 @@ fn a_move_ends_when_both_groups_have_arrived_in_either_order() {
 }
 
 #[test]
-fn a_group_that_had_arrived_must_follow_another_placement_too() {
+fn a_group_that_finished_moving_follows_a_new_placement() {
     let [partition, inboxes] = both();
     let mut cluster = two_members();
     for change in [place(&[NEW]), found(), confirm(inboxes, &[NEW]), place(&[OLD]), confirm(partition, &[OLD])] {
@@ -101,7 +101,7 @@ fn a_group_that_had_arrived_must_follow_another_placement_too() {
 }
 
 #[test]
-fn what_format_6_says_of_inbox_groups_is_read_and_written_as_ever() {
+fn format_6_inbox_group_encoding_is_stable() {
     let [partition, inboxes] = both();
     hold_in(6, "inbox-changes", &[("they are founded", found()), ("one has arrived", confirm(inboxes, &[NEW]))]);
     let mut cluster = two_members();

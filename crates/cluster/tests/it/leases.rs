@@ -113,7 +113,7 @@ fn a_silent_node_is_retired_one_lease_and_margin_after_its_last_heartbeat() {
 }
 
 #[test]
-fn a_new_leader_goes_on_with_the_wait_of_the_one_before() {
+fn a_new_leader_continues_the_lease_timeout_of_its_predecessor() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.beat(OWNER, 1_000), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.ticked(1_100, 4_000), None);
@@ -139,7 +139,7 @@ fn a_new_leader_that_finds_nothing_in_the_log_waits_before_it_retires_anyone() {
 }
 
 #[test]
-fn a_leader_that_stood_still_counts_the_time_that_passed() {
+fn a_paused_leader_counts_the_elapsed_time() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.beat(OWNER, 100), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.ticked(100, 1_000), None);
@@ -147,7 +147,7 @@ fn a_leader_that_stood_still_counts_the_time_that_passed() {
 }
 
 #[test]
-fn a_silent_node_is_acknowledged_once_the_log_says_that_it_was_heard() {
+fn a_silent_node_is_acknowledged_after_its_recovery_is_committed() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.beat(OWNER, 0), LeaseDecision::Acknowledged(terms(5_000)));
     let found = world.look(1_250);
@@ -173,7 +173,7 @@ fn a_silent_node_is_acknowledged_once_the_log_says_that_it_was_heard() {
 }
 
 #[test]
-fn what_was_found_over_is_not_acknowledged_any_more() {
+fn an_expired_lease_is_not_renewed() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.look(0), []);
     assert_eq!(world.look(5_500), [RETIRED]);
@@ -191,7 +191,7 @@ fn what_was_found_over_is_not_acknowledged_any_more() {
 }
 
 #[test]
-fn a_heartbeat_from_before_the_term_counts_from_its_beginning() {
+fn a_heartbeat_from_before_the_term_counts_from_the_term_start() {
     let mut world = World::new(5_000, 1);
     world.elect(1_000);
     // Another leader may have acknowledged a later one.
@@ -201,7 +201,7 @@ fn a_heartbeat_from_before_the_term_counts_from_its_beginning() {
 }
 
 #[test]
-fn a_longer_lease_is_judged_by_before_anybody_has_it_and_a_shorter_one_when_nobody_has_the_longer() {
+fn the_leader_uses_the_longer_lease_while_the_duration_changes() {
     let mut world = World::new(3_000, 2);
     let other = Owner { node: NodeId(2), incarnation: FIRST };
     // One file was changed; the other one comes later.
@@ -236,7 +236,7 @@ fn a_longer_lease_is_judged_by_before_anybody_has_it_and_a_shorter_one_when_nobo
 }
 
 #[test]
-fn while_members_of_an_earlier_release_serve_nothing_is_noted_and_their_files_count() {
+fn lease_terms_come_from_configuration_while_older_members_serve() {
     let mut world = World::new(3_000, 1);
     world.earlier_release = Some(terms(15_000));
     assert_eq!(world.beat_wanting(OWNER, 0, 4_000), LeaseDecision::Acknowledged(terms(3_000)));
@@ -292,7 +292,7 @@ fn an_acknowledgement_that_arrives_after_its_own_lease_starts_nothing() {
 }
 
 #[test]
-fn terms_out_of_range_are_refused_with_a_sentence() {
+fn out_of_range_lease_terms_are_rejected_with_a_message() {
     assert!(LeaseTerms::new(LEASE_MS_MIN - 1).is_err());
     let sentence = LeaseTerms::new(LEASE_MS_MAX + 1).unwrap_err().to_string();
     assert_eq!(sentence, "lease_ms must be between 250 and 25000, but is 25001");
@@ -346,7 +346,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_500))]
 
     #[test]
-    fn the_lease_and_the_closing_end_before_the_leader_retires_it(
+    fn a_node_closes_its_connections_before_the_leader_retires_it(
         lease_ms in LEASE_MS_MIN..=LEASE_MS_MAX,
         node_clock in clock(),
         leader_clocks in [clock(), clock()],

@@ -27,7 +27,7 @@ fn registration(after: u64, number: u64, place: u64) -> LivenessChange {
 }
 
 #[test]
-fn a_process_elsewhere_waits_until_the_one_that_may_live_is_retired() {
+fn a_second_process_waits_until_the_previous_incarnation_is_retired() {
     let mut cluster = Cluster::new();
     let registered = |incarnation| ClusterOutcome::Registered { incarnation: Incarnation(incarnation) };
     assert_eq!(cluster.apply(change(registration(0, 1, 10))), registered(1));
@@ -47,7 +47,7 @@ fn a_process_elsewhere_waits_until_the_one_that_may_live_is_retired() {
 }
 
 #[test]
-fn every_change_of_format_4_is_read_and_written_as_ever() {
+fn format_4_change_encoding_is_stable() {
     let owner = Owner { node: NodeId(300), incarnation: Incarnation(7) };
     let changes = [
         ("another lease", change(LivenessChange::SetLease { lease_ms: 15_000 })),
@@ -88,7 +88,7 @@ fn introduction(cluster: &Cluster, process: ProcessIdentity) -> RejoinRequest {
 }
 
 #[test]
-fn a_process_must_not_take_part_whose_directory_is_a_copy_or_an_old_one() {
+fn a_copied_or_stale_data_directory_is_rejected() {
     let mut cluster = Cluster::new();
     cluster.apply(change(registration(0, 5, 10)));
     let objection = |introduction: &RejoinRequest, heard_ms, matched: u64| {

@@ -35,7 +35,7 @@ proptest! {
     }
 
     #[test]
-    fn voters_are_members_and_present_ones_stay(
+    fn voters_are_members_and_existing_voters_are_kept(
         members in proptest::collection::btree_set(1_u64..12, 1..10),
         present in proptest::collection::btree_set(1_u64..12, 0..6),
     ) {
@@ -58,7 +58,7 @@ fn the_order_of_the_nodes_does_not_matter() {
 }
 
 #[test]
-fn without_nodes_nothing_is_placed_anywhere() {
+fn placement_is_empty_without_nodes() {
     assert!(initial_placement(&[], 3, 3).values().all(Vec::is_empty));
 }
 

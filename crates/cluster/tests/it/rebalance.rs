@@ -56,7 +56,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn members_come_and_go_and_every_partition_keeps_its_replicas(
+    fn partitions_keep_their_replicas_through_membership_changes(
         before in 1_u64..8, joined in 0_u64..5, leave in proptest::collection::btree_set(1_u64..12, 0..4),
         partitions in 1_u16..20, wanted in 1_u8..6,
     ) {
@@ -113,7 +113,7 @@ fn a_fourth_node_takes_no_more_than_its_share() {
 }
 
 #[test]
-fn a_replaced_node_hands_all_it_held_to_its_successor() {
+fn a_replaced_node_transfers_all_replicas_to_its_successor() {
     let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(4).into_iter().map(|node| (node, staying())).collect();
     nodes.insert(NodeId(2), PlacementNode { must_leave: true, ..PlacementNode::default() });
     let before = initial_placement(&ids(3), 6, 3);
@@ -135,7 +135,7 @@ fn a_dead_node_keeps_its_replicas_and_is_given_none() {
 }
 
 #[test]
-fn a_partition_on_its_way_is_changed_only_for_what_leaves() {
+fn a_moving_partition_is_replanned_only_for_leaving_members() {
     let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(4).into_iter().map(|node| (node, staying())).collect();
     let placement = initial_placement(&ids(3), 2, 3);
     let busy: BTreeSet<PartitionId> = placement.keys().copied().collect();

@@ -83,7 +83,7 @@ fn items() -> Vec<RestoredItem> {
 }
 
 #[test]
-fn nothing_counts_before_the_end_and_nobody_serves_until_then() {
+fn a_restore_is_invisible_and_no_node_serves_until_it_completes() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.apply(begin(BACKUP, 1)), restoring(0));
     assert!(cluster.state.is_restoring());
@@ -126,7 +126,7 @@ fn nothing_counts_before_the_end_and_nobody_serves_until_then() {
 }
 
 #[test]
-fn a_cluster_of_another_shape_or_with_accounts_of_its_own_takes_nothing_over() {
+fn restore_is_rejected_with_a_different_layout_or_existing_users() {
     let mut cluster = Cluster::new();
     let shape = ClusterRefusal::OtherPartitions { present: 1, wanted: 2 };
     assert_eq!(cluster.apply(begin(BACKUP, 2)), refused(shape));
@@ -139,7 +139,7 @@ fn a_cluster_of_another_shape_or_with_accounts_of_its_own_takes_nothing_over() {
 }
 
 #[test]
-fn whoever_began_may_abandon_it_before_the_end() {
+fn the_initiator_can_abort_an_incomplete_restore() {
     let mut cluster = Cluster::new();
     cluster.apply(begin(BACKUP, 1));
     assert_eq!(cluster.apply(abandon(8)), ClusterOutcome::Unchanged);
@@ -154,7 +154,7 @@ fn whoever_began_may_abandon_it_before_the_end() {
 }
 
 #[test]
-fn somebody_is_left_to_administer_the_cluster() {
+fn a_restore_leaves_at_least_one_administrator() {
     let mut cluster = Cluster::new();
     cluster.apply(begin(BACKUP, 1));
     cluster.apply(accounts(0, vec![RestoredItem::User(user("dev", Role::Client))]));
@@ -163,7 +163,7 @@ fn somebody_is_left_to_administer_the_cluster() {
 }
 
 #[test]
-fn every_step_is_read_and_written_as_ever() {
+fn restore_step_encoding_is_stable() {
     let steps = [
         ("the beginning", begin(BACKUP, 300)),
         ("some of the accounts", accounts(300, items())),

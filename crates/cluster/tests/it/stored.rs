@@ -116,7 +116,7 @@ fn confirm(partition: u16, replicas: &[u64]) -> ClusterChange {
 }
 
 #[test]
-fn every_change_of_format_1_is_read_and_written_as_ever() {
+fn format_1_change_encoding_is_stable() {
     let mut changes = vec![
         ClusterChange::Form(Box::new(founding())),
         register(2, 2, 300),
@@ -163,7 +163,7 @@ fn every_change_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn every_outcome_of_format_1_is_read_and_written_as_ever() {
+fn format_1_outcome_encoding_is_stable() {
     let node = NodeId(300);
     let incarnation = Incarnation(7);
     let outcomes = vec![
@@ -254,7 +254,7 @@ fn every_outcome_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn what_nodes_of_format_1_tell_each_other_is_read_and_written_as_ever() {
+fn format_1_peer_message_encoding_is_stable() {
     let known = |id| KnownMember { id: NodeId(id), name: name("n1"), directory: directory(1) };
     let formed = FormedCluster {
         cluster_id: founding().cluster_id,
@@ -319,7 +319,7 @@ fn log() -> Vec<(&'static str, ClusterCommand)> {
 }
 
 #[test]
-fn a_log_of_format_1_is_applied_as_ever_and_makes_the_snapshot_of_format_1() {
+fn replaying_a_format_1_log_gives_the_format_1_snapshot() {
     let log = log();
     hold("log", &log);
     let written: Vec<_> = log.iter().map(|(what, command)| ((*what).to_owned(), encode(command))).collect();

@@ -105,7 +105,7 @@ fn changes() -> Vec<(&'static str, Condition, ManagedChange)> {
 }
 
 #[test]
-fn every_note_of_what_is_done_elsewhere_is_read_and_written_as_ever() {
+fn audit_note_encoding_is_stable() {
     let notes = [
         ("a kick", note(AuditAction::KickClient, "c", "")),
         ("a deleted session", note(AuditAction::DeleteSession, "c", "")),
@@ -131,7 +131,7 @@ fn every_note_of_what_is_done_elsewhere_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn every_change_of_format_2_is_read_and_written_as_ever() {
+fn format_2_change_encoding_is_stable() {
     let managed = |(what, only_if, change)| {
         let change = ClusterChange::Manage(Box::new(ManagedRequest { by: by("root"), request: 300, only_if, change }));
         assert_eq!(change.format_version(), 2);
@@ -167,7 +167,7 @@ fn every_change_of_format_2_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn what_the_state_holds_about_access_is_read_and_written_as_ever() {
+fn access_state_encoding_is_stable() {
     let mut cluster = Cluster::new();
     assert!(cluster.state.access().is_unused());
     let kept = ["a user", "a policy", "a block rule", "a token", "keys for SCRAM", "an authority", "a certificate"];

@@ -196,12 +196,12 @@ fn a_cluster_is_formed_once() {
 
 // A restart frees everything at once; it is neither a leave nor a new member.
 #[test]
-fn incarnations_are_handed_out_and_retired() {
+fn incarnations_are_assigned_and_retired() {
     run("incarnations.txt");
 }
 
 #[test]
-fn members_come_and_go() {
+fn members_join_and_leave() {
     run("members.txt");
 }
 

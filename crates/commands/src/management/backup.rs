@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_whole_backup_is_not_copied_as_one() {
+    fn an_incomplete_backup_is_not_saved() {
         let refused = |bytes: &[u8]| match copy_and_verify(&mut &bytes[..], &mut io::sink()) {
             Ok(_) => panic!("copied"),
             Err(failure) => failure.messages().join(" "),

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_left_when_it_is_listed_no_more() {
+    fn a_node_has_left_once_it_is_no_longer_listed() {
         let waits = |member: Node| pending_leave_step("n4", &cluster(vec![node(1, 6), member])).unwrap_or_default();
         assert!(waits(node(4, 2)).contains("not marked as leaving"));
         assert!(waits(Node { leaving: true, ..node(4, 2) }).contains("2 partitions"));

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_read_one_by_one_and_a_broken_off_one_is_none() {
+    fn events_are_parsed_in_order_and_a_truncated_one_is_dropped() {
         let text = "retry: 1000\nid: AQ\nevent: position\ndata: {}\n\n: hello\n\nid:AR\r\ndata:a\r\ndata: b\r\n\r\nid: \nevent: gap\n\nid: AS\nda";
         let mut stream = text.as_bytes();
         let event = |id: Option<&str>, kind: &str, data: &str| {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_an_end_is_not_collected_for_ever() {
+    fn an_unterminated_line_is_bounded() {
         let mut endless = io::BufReader::new(io::repeat(b'x'));
         assert_eq!(next_event(&mut endless).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }

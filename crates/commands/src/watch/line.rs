@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_a_line_and_an_id_cannot_steer_the_terminal() {
+    fn an_event_prints_as_one_line_with_control_characters_escaped() {
         let data =
             r#"{"clientid":"a\u001b[2Jb","reason":"takeovered","node":null,"timestamp":0,"online":false,"more":1}"#;
         let event = Event { id: Some("AQ".into()), kind: "client_disconnected".into(), data: data.into() };

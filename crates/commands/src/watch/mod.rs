@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_on_at_the_next_node_from_the_last_token_and_says_where_it_missed_something() {
+    fn watch_resumes_on_the_next_node_from_the_last_token_and_reports_gaps() {
         let first = stream(&format!(
             "id: T0\nevent: position\ndata: {{}}\n\n{}id: T1\nevent: end\ndata: {{}}\n\n",
             event("T1", "a")
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_that_is_gone_is_a_gap_and_a_busy_node_is_asked_again() {
+    fn an_expired_position_is_a_gap_and_a_busy_node_is_retried() {
         let answers =
             vec![problem(503, "busy"), problem(410, "position_gone"), stream(&event("T1", "a")), problem(401, "x")];
         let (url, asked) = node(answers);
@@ -301,13 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn where_no_node_is_it_ends() {
+    fn watch_exits_if_no_node_is_reachable() {
         let (lines, failure) = watch(&["--url", "http://127.0.0.1:1", "--url", "http://127.0.0.1:2"]);
         assert!(lines.is_empty() && failure.messages()[0].starts_with("no node could be reached"));
     }
 
     #[test]
-    fn pauses_grow_to_their_bound() {
+    fn the_retry_delay_grows_to_its_limit() {
         assert_eq!([0, 1, 4, 5, 40].map(|n| retry_delay(n).as_millis()), [200, 400, 3200, 5000, 5000]);
     }
 }

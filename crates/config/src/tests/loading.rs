@@ -37,7 +37,7 @@ fn without_any_configuration_there_is_a_single_node_on_loopback() {
 }
 
 #[test]
-fn the_three_node_example_of_the_contract_is_read_as_it_is_meant() {
+fn the_three_node_example_parses_correctly() {
     let loaded = load(
         r#"
         [node]
@@ -111,7 +111,7 @@ fn the_environment_wins_over_the_file_and_is_named_as_the_origin() {
 }
 
 #[test]
-fn lists_of_tables_can_be_set_whole_or_place_by_place() {
+fn lists_of_tables_can_be_set_whole_or_by_index() {
     let file = "[[auth.bootstrap_users]]\nusername = \"a\"\npassword = \"x\"";
     let loaded = load(
         file,
@@ -253,7 +253,7 @@ fn a_secret_file_that_is_missing_or_empty_or_doubled_is_refused() {
 }
 
 #[test]
-fn secrets_show_nowhere() {
+fn secrets_are_redacted_in_all_output() {
     let loaded = load(
         "[cluster]\nsecret = \"hush-hush\"\n[[auth.bootstrap_users]]\nusername = \"a\"\npassword = \"hush-hush\"",
         &[("ROLLCALL_ADMIN_PASSWORD", "hush-hush")],

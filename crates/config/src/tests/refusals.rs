@@ -43,13 +43,13 @@ fn unknown_keys_are_refused_with_the_nearest_known_name() {
 }
 
 #[test]
-fn all_that_is_wrong_is_said_at_once() {
+fn all_errors_are_reported_together() {
     let sentences = refused("[cluster]\nlease_mss = 1\nname = 5\n[node]\nname = true", &[("ROLLCALL_NODE__X", "1")]);
     assert_eq!(sentences.len(), 4, "{sentences:#?}");
 }
 
 #[test]
-fn values_of_the_wrong_kind_are_refused_with_the_kind_that_is_wanted() {
+fn a_type_error_names_the_expected_type() {
     only("[cluster]\nlease_ms = \"5s\"", &[], "cluster.lease_ms must be a whole number");
     only("[cluster]\nlease_ms = -1", &[], "cluster.lease_ms must be a whole number from 0");
     only("[cluster]\npartitions = 70000", &[], "cluster.partitions must be a whole number from 0 to 65535, not 70000");
@@ -87,7 +87,7 @@ fn values_of_the_wrong_kind_are_refused_with_the_kind_that_is_wanted() {
 }
 
 #[test]
-fn names_and_hosts_keep_to_their_characters() {
+fn names_and_hosts_reject_invalid_characters() {
     for name in ["\"\"", "\"a b\"", "\"-a\"", "\"ä\"", "\"a/b\"", &format!("{:?}", "a".repeat(65))] {
         only(&format!("[node]\nname = {name}"), &[], "node.name must be 1 to 64 characters from A-Z a-z 0-9 . _ -");
         only(&format!("[cluster]\nname = {name}"), &[], "cluster.name must be 1 to 64");
@@ -111,7 +111,7 @@ fn anonymous_access_outside_loopback_needs_both_keys_and_a_user() {
 }
 
 #[test]
-fn what_everybody_can_reach_must_know_who_may_come_in() {
+fn a_public_listener_requires_authentication() {
     for key in ["mqtt", "ws", "http", "admin"] {
         let text = format!("[listeners]\n{key} = \"0.0.0.0:9999\"");
         only(&text, &[], "no user is configured; set ROLLCALL_ADMIN_PASSWORD");
@@ -135,7 +135,7 @@ fn what_everybody_can_reach_must_know_who_may_come_in() {
 }
 
 #[test]
-fn authenticators_have_what_they_go_by_within_bounds() {
+fn authenticator_settings_must_be_complete_and_in_range() {
     let of = |named: &str, more: &str| format!("[auth]\nauthenticators = [{named}]\n{more}");
     only(&of("\"users\", \"jwt\", \"users\"", ""), &[], "auth.authenticators lists \"users\" twice");
     only(&of("\"jwks\"", "[auth.jwks]\nrefresh_s = 59"), &[], "auth.jwks.refresh_s must be from 60 to 1000, not 59");
@@ -161,7 +161,7 @@ fn authenticators_have_what_they_go_by_within_bounds() {
 }
 
 #[test]
-fn a_mesh_without_proof_is_for_loopback_only() {
+fn an_unauthenticated_mesh_is_allowed_only_on_loopback() {
     only(
         "[listeners]\nmesh = \"0.0.0.0:7400\"",
         &[],
@@ -188,7 +188,7 @@ fn a_mesh_without_proof_is_for_loopback_only() {
 }
 
 #[test]
-fn seeds_are_addresses_and_there_are_as_many_as_nodes() {
+fn seeds_must_be_addresses_and_match_the_node_count() {
     for seed in ["n1", "n1:", ":7400", "n1:0", "n1:70000", "::1:7400", "[n1]:7400"] {
         let sentences = refused(&format!("[cluster]\nsecret = \"x\"\nseeds = [{seed:?}]"), &[]);
         assert!(sentences[0].contains("cluster.seeds must contain host:port addresses"), "{seed}: {sentences:?}");
@@ -203,7 +203,7 @@ fn seeds_are_addresses_and_there_are_as_many_as_nodes() {
 }
 
 #[test]
-fn numbers_keep_to_their_ranges_and_relations() {
+fn numeric_ranges_and_relations_are_validated() {
     for (text, expected) in [
         ("[cluster]\nroute_summaries = [\"cmd/#/x\"]", "cluster.route_summaries: \"cmd/#/x\": "),
         ("[cluster]\nroute_summaries = [\"$share/g/+\"]", "a summary cannot start with $"),
@@ -247,7 +247,7 @@ fn numbers_keep_to_their_ranges_and_relations() {
 }
 
 #[test]
-fn listeners_do_not_want_the_same_port_and_have_their_certificates() {
+fn listeners_need_distinct_ports_and_their_certificates() {
     only("[listeners]\nhttp = \"127.0.0.1:1883\"", &[], "listeners.mqtt and listeners.http both use 127.0.0.1:1883");
     only(&format!("[listeners]\nhttp = \"0.0.0.0:7400\"{USER}"), &[], "listeners.http and listeners.mesh both use");
     load("[listeners]\nhttp = \"127.0.0.1:0\"\nmqtt = \"127.0.0.1:0\"", &[]).unwrap();
@@ -287,7 +287,7 @@ fn bootstrap_users_and_policies_are_complete() {
 }
 
 #[test]
-fn what_is_probably_not_meant_is_warned_of() {
+fn likely_mistakes_produce_warnings() {
     let three = "[cluster]\nseeds = [\"127.0.0.1:1\", \"127.0.0.1:2\", \"127.0.0.1:3\"]\n";
     for (text, expected) in [
         (three.to_owned(), "cluster.expect_nodes is 1 but cluster.seeds lists 3 nodes"),

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_is_null_and_a_survivor_speaks_for_a_dead_node() {
+    fn unknown_fields_are_null_and_a_surviving_node_reports_for_a_dead_one() {
         let mut lost = entry(Transition::Disconnected(DisconnectReason::NodeLost));
         lost.facts = None;
         let expected = concat!(
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_will_is_no_event() {
+    fn a_will_entry_produces_no_event() {
         let message = Message {
             topic: "gone".to_owned(),
             payload: Vec::new(),

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn whom_an_event_is_about_is_known_from_its_json() {
+    fn the_client_id_is_extracted_from_event_json() {
         let text = json(SubscriptionChange::Subscribed, "alice", None);
         assert_eq!(client_of_event(text.as_bytes()).unwrap().as_str(), "car");
         for other in [&b"{}"[..], b"", b"{\"clientid\":7}", b"{\"clientid\":\"\"}"] {

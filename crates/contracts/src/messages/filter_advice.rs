@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_filters_that_stay_silent_get_advice() {
+    fn only_filters_that_receive_nothing_get_advice() {
         let silent = "$queue/a/# $exclusive/a $SYS/brokers $share/g/$SYS/brokers/# $SYS/broker/log/# $events/client/+";
         silent.split(' ').for_each(|filter| assert!(filter_advice(filter).is_some(), "{filter}"));
         let working = "# queue/a $aws/a $share/queue/a $SYS/# $SYS/+/uptime $SYS/broker/# $events/+ $events/gap";

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_begins_with_a_dollar_must_be_spelt_out() {
+    fn dollar_topics_need_an_explicit_prefix() {
         assert!(!covers("*", "$SYS/x"));
         assert!(!covers("#", "$events/#"));
         assert!(!covers("+/x", "$SYS/x"));
@@ -252,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_id_with_a_wildcard_opens_nothing() {
+    fn a_wildcard_in_a_client_id_grants_no_access() {
         let plus = ClientInfo { client_id: "+", username: "#", certificate: None };
         assert!(!TopicPattern::parse("home/${ClientId}").unwrap().covers("home/+", plus));
         assert!(!TopicPattern::parse("home/${Username}").unwrap().covers("home/#", plus));
     }
 
     #[test]
-    fn a_filter_touches_a_resource_when_one_topic_belongs_to_both() {
+    fn a_filter_overlaps_a_resource_if_they_share_a_topic() {
         assert!(touches("secret/*", "#"));
         assert!(touches("secret/*", "+/x"));
         assert!(touches("*/secret", "home/+"));

@@ -22,7 +22,7 @@ fn filter(i: u64) -> String {
 }
 
 #[test]
-fn a_filter_of_a_session_of_its_own_costs_at_most_250_bytes() {
+fn a_unique_filter_per_session_costs_at_most_250_bytes() {
     let before = resident_bytes();
     let mut table = SubscriptionTable::<u64, u64>::with_seed(7);
     for i in 0..FILTERS {

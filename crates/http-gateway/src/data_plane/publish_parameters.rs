@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn every_parameter_has_its_place() {
+    fn every_parameter_maps_to_its_message_field() {
         let query = "qos=2&retained=true&client_id=curl001&username=SampleUser&ResponseTopic=sample%2Fresponse/topic\
                      &CorrelationData=SN%00%ff+1&ContentType=application/json&PayloadFormatIndicator=1\
                      &MessageExpiryInterval=3600&UserProp.2.Value=b&UserProp.10.Key=&UserProp.10.Value=%C3%BC\

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn each_question_gets_its_own_answer_out_of_one_message() {
+    fn each_batched_query_gets_its_own_result() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_secs(60), ..Held::default() });
             let batcher = StatusBatcher::open(store.clone());
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_without_an_answer_ends_at_its_deadline_and_a_late_answer_counts_no_more() {
+    fn a_query_times_out_at_its_deadline_and_a_late_result_is_ignored() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_millis(30), ..Held::default() });
             let batcher = StatusBatcher::open(store.clone());
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_given_up_leaves_nothing_behind() {
+    fn a_cancelled_request_leaks_no_state() {
         on_a_worker(async {
             let store = Arc::new(Held { patience: Duration::from_secs(60), ..Held::default() });
             let batcher = StatusBatcher::open(store);

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_place_of_a_stream_that_nobody_reads_goes_to_one_who_asks() {
+    fn an_unread_stream_is_evicted_for_a_new_one() {
         let streams = StreamPool::new(2);
         let begin = Instant::now();
         let (first, second) = (streams.try_acquire(begin).unwrap(), streams.try_acquire(begin).unwrap());
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_is_no_bound() {
+    fn a_stream_limit_of_zero_means_unlimited() {
         let streams = StreamPool::new(0);
         let open: Vec<_> = (0..100).map_while(|_| streams.try_acquire(Instant::now())).collect();
         assert_eq!(open.len(), 100);

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_event_is_lines_and_an_empty_one() {
+    fn every_event_ends_with_a_blank_line() {
         let mut text = SseBuffer::default();
         text.write_retry();
         text.write_position("AQ", &[7, 9]);

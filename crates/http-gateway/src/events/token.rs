@@ -131,14 +131,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read_again(places in vec(any::<(u64, u32)>(), 1..70)) {
+        fn a_token_round_trips(places in vec(any::<(u64, u32)>(), 1..70)) {
             let positions: Vec<_> = places.into_iter().map(at).collect();
             let tokens = tokens("h", u16::try_from(positions.len()).unwrap());
             assert_eq!(tokens.decode(&tokens.encode(&positions)), Ok(positions));
         }
 
         #[test]
-        fn no_text_and_no_changed_token_is_taken(text in ".{0,60}", noise in vec(any::<u8>(), 0..60), at_bit in 0_usize..800) {
+        fn arbitrary_text_and_modified_tokens_are_rejected(text in ".{0,60}", noise in vec(any::<u8>(), 0..60), at_bit in 0_usize..800) {
             let tokens = tokens("h", 3);
             assert!(tokens.decode(&text).is_err());
             assert!(tokens.decode(&URL_SAFE_NO_PAD.encode(&noise)).is_err());

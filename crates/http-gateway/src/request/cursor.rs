@@ -86,14 +86,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read_again(text in "[^\u{0}]{1,40}", limit in 1_usize..1000) {
+        fn a_cursor_round_trips(text in "[^\u{0}]{1,40}", limit in 1_usize..1000) {
             let cursor = encode("lab", &question(), &id(&text));
             let read = decode("lab", &ClientListQuery { limit, ..question() }, &cursor);
             assert_eq!(read, Ok(PageCursor { after: text, and_all_it_begins: false }));
         }
 
         #[test]
-        fn no_text_and_no_changed_cursor_is_taken(text in ".{0,60}", noise in vec(any::<u8>(), 0..60), at in 0_usize..80) {
+        fn arbitrary_text_and_modified_cursors_are_rejected(text in ".{0,60}", noise in vec(any::<u8>(), 0..60), at in 0_usize..80) {
             assert_eq!(decode("lab", &question(), &text), Err(BadCursor));
             assert_eq!(decode("lab", &question(), &URL_SAFE_NO_PAD.encode(&noise)), Err(BadCursor));
             let good = encode("lab", &question(), &id("device/1"));

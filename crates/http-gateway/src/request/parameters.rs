@@ -130,7 +130,7 @@ mod tests {
     const KNOWN: &[&str] = &["a", "client_id"];
 
     #[test]
-    fn what_is_known_is_read_once_decoded() {
+    fn known_parameters_are_decoded_once() {
         let read = Parameters::parse(Some("a=x+y%2B&other=%zz&&a=x%20y%2b"), KNOWN, false).unwrap();
         assert_eq!(read.get("a"), Some("x y+"));
         assert_eq!(read.get("client_id"), None);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn unknown_or_malformed_parameters_are_rejected() {
         let refused = |query| Parameters::parse(Some(query), KNOWN, true).unwrap_err();
         assert_eq!(refused("a=1&a=2"), BadParameter::Repeated("a"));
         assert_eq!(refused("b=1"), BadParameter::Unknown);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_has_only_digits_and_bounds() {
+    fn numbers_must_be_digits_and_in_range() {
         let number = |text: &str| {
             let query = format!("a={text}");
             Parameters::parse(Some(&query), KNOWN, true).unwrap().number("a", 1..=60, "1 to 60")

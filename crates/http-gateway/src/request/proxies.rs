@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn only_proxies_are_believed_and_what_a_client_wrote_itself_is_not() {
+    fn forwarded_addresses_are_trusted_only_from_proxies() {
         let proxies = ["10.0.0.0/8", "fd00::/8"].map(|network| Network::parse(network).unwrap());
         let behind =
             |peer: &str, forwarded_for| client_address(peer.parse().unwrap(), forwarded_for, &proxies).to_string();

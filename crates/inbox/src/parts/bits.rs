@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_of_any_width_come_out_as_they_went_in(
+        fn integers_of_any_width_round_trip(
             numbers in prop::collection::vec((any::<u64>(), prop_oneof![Just(0), Just(64), 0..=64_u32]), 0..200),
         ) {
             let numbers: Vec<_> = numbers.into_iter().map(|(bits, count)| low_bits(count, bits)).collect();

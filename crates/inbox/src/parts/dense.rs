@@ -242,7 +242,7 @@ mod tests {
         }
 
         #[test]
-        fn any_deliveries_come_out_as_they_went_in(deliveries in prop::collection::vec(delivery(), 0..60)) {
+        fn dense_deliveries_round_trip(deliveries in prop::collection::vec(delivery(), 0..60)) {
             let dense: DenseQueue = deliveries.iter().cloned().collect();
             prop_assert_eq!(dense.len(), deliveries.len());
             prop_assert_eq!(dense.is_plain(), deliveries.iter().all(|one| one.expires_at.is_none() && one.labels.is_none()));

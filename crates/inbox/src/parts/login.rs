@@ -60,7 +60,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_username_and_identity_stay_apart(
+        fn username_and_identity_round_trip_separately(
             username in ".{0,8}",
             identity in prop::collection::vec(prop_oneof![Just(SEPARATOR), any::<u8>()], 0..30),
         ) {

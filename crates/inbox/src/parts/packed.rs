@@ -117,7 +117,7 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn any_deliveries_come_out_as_they_went_in(deliveries in prop::collection::vec(delivery(), 0..60)) {
+        fn packed_deliveries_round_trip(deliveries in prop::collection::vec(delivery(), 0..60)) {
             let packed: PackedDeliveries = deliveries.iter().cloned().collect();
             prop_assert_eq!(packed.iter().collect::<Vec<_>>(), deliveries);
         }

@@ -112,7 +112,7 @@ mod tests {
     proptest! {
         /// Runs of numbers come and go, so that chunks are halved and emptied.
         #[test]
-        fn it_holds_what_a_set_would(runs in prop::collection::vec((any::<bool>(), 0..400_u32, 0..150_u32), 0..20)) {
+        fn the_sorted_collection_behaves_like_a_set(runs in prop::collection::vec((any::<bool>(), 0..400_u32, 0..150_u32), 0..20)) {
             let (mut sorted, mut set) = (SortedList::default(), BTreeSet::new());
             for (comes, first, count) in runs {
                 let found = sorted.search_by(|one: &u32| one.cmp(&first));

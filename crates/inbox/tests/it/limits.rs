@@ -19,7 +19,7 @@ fn an_inbox_takes_a_thousand_messages_and_a_window_more_while_connected() {
 }
 
 #[test]
-fn an_empty_inbox_takes_any_message_and_a_full_one_tells_of_missed_events() {
+fn an_empty_inbox_accepts_any_message_and_a_full_one_reports_missed_events() {
     let mut world = World::limited(10, 100, u64::MAX);
     let car = world.subscriber("car", "$events/#");
     assert_eq!(world.publish(sized("$events/a", 500)).inboxes, 1);
@@ -31,7 +31,7 @@ fn an_empty_inbox_takes_any_message_and_a_full_one_tells_of_missed_events() {
 }
 
 #[test]
-fn beyond_half_of_the_group_each_inbox_has_an_even_share_and_none_is_added() {
+fn a_half_full_group_enforces_equal_shares_and_rejects_new_inboxes() {
     let mut world = World::limited(u32::MAX, u64::MAX, 60_000);
     for name in ["a", "b"] {
         let away = world.subscriber(name, name);
@@ -49,7 +49,7 @@ fn beyond_half_of_the_group_each_inbox_has_an_even_share_and_none_is_added() {
 }
 
 #[test]
-fn what_waits_for_another_group_is_never_dropped() {
+fn messages_awaiting_relay_to_another_group_are_never_dropped() {
     let mut world = World::limited(0, 0, 2048);
     let sensor = world.attach(connection("sensor", 1)).attachment;
     let large = Publish { id: 9, ..sized("t", 5000) };
@@ -62,7 +62,7 @@ fn what_waits_for_another_group_is_never_dropped() {
 }
 
 #[test]
-fn only_a_reader_that_makes_progress_presses_publishers() {
+fn only_a_progressing_reader_causes_backpressure() {
     let mut world = World::limited(1000, 2000, u64::MAX);
     let car = world.subscriber("car", "t");
     world.now = ClusterTime(5000);

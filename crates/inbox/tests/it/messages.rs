@@ -7,7 +7,7 @@ fn under(epoch: u64, payload: &str) -> Publish {
 }
 
 #[test]
-fn an_earlier_connection_puts_no_old_value_behind_a_new_one() {
+fn an_earlier_connection_cannot_append_after_a_newer_one() {
     let mut world = World::default();
     world.subscriber("car", "t");
     world.publish(under(2, "new"));
@@ -17,7 +17,7 @@ fn an_earlier_connection_puts_no_old_value_behind_a_new_one() {
 }
 
 #[test]
-fn a_will_comes_once_and_nothing_of_its_connection_comes_behind_it() {
+fn a_will_is_queued_once_and_is_the_last_message_of_its_connection() {
     let mut world = World::default();
     world.subscriber("car", "t");
     let sensor = world.attach(connection("sensor", 1)).attachment;
@@ -32,7 +32,7 @@ fn a_will_comes_once_and_nothing_of_its_connection_comes_behind_it() {
 }
 
 #[test]
-fn an_accepted_identifier_is_noted_across_owners_until_its_pubrel() {
+fn a_received_packet_id_survives_owner_changes_until_pubrel() {
     let mut world = World::default();
     world.subscriber("car", "t");
     let first = world.attach(connection("sensor", 1)).attachment;
@@ -47,7 +47,7 @@ fn an_accepted_identifier_is_noted_across_owners_until_its_pubrel() {
 }
 
 #[test]
-fn a_take_counts_only_where_the_bookmark_stands() {
+fn a_transfer_applies_only_at_the_expected_offset() {
     let mut world = World::default();
     world.subscriber("car", "t");
     for (from, until, payload, stands) in [(1, 2, "early", 0), (0, 1, "a", 1), (0, 2, "again", 1), (1, 5, "b", 5)] {
@@ -69,7 +69,7 @@ fn after_its_pubrec_a_message_is_never_read_again() {
 }
 
 #[test]
-fn what_may_have_been_sent_at_qos_2_does_not_expire() {
+fn a_possibly_sent_qos_2_message_does_not_expire() {
     let mut world = World::default();
     let car = world.subscriber("car", "t");
     for (payload, qos) in [("held", ExactlyOnce), ("sent", AtLeastOnce), ("unsent", ExactlyOnce)] {
@@ -93,7 +93,7 @@ fn a_message_for_one_client_needs_no_filter_but_the_right_epoch() {
 }
 
 #[test]
-fn retained_messages_fill_half_an_inbox_and_the_next_owner_goes_on() {
+fn retained_messages_fill_half_an_inbox_and_the_next_owner_resumes() {
     let mut world = World::limited(4, u64::MAX, u64::MAX);
     let car = world.attach(connection("car", 1)).attachment;
     world.subscribe(car, with_retained("#"));
@@ -108,7 +108,7 @@ fn retained_messages_fill_half_an_inbox_and_the_next_owner_goes_on() {
 }
 
 #[test]
-fn a_live_retained_message_crosses_out_its_copy() {
+fn a_live_retained_message_supersedes_its_stored_copy() {
     let mut world = World::default();
     let car = world.attach(connection("car", 1)).attachment;
     world.subscribe(car, with_retained("#"));
@@ -119,7 +119,7 @@ fn a_live_retained_message_crosses_out_its_copy() {
 }
 
 #[test]
-fn with_too_many_topics_crossed_out_further_copies_are_dropped() {
+fn retained_copies_are_dropped_once_too_many_topics_are_superseded() {
     let mut world = World::default();
     let car = world.attach(connection("car", 1)).attachment;
     world.subscribe(car, with_retained("#"));

@@ -264,7 +264,7 @@ fn anything(world: &mut World, attachment: &mut Attachment, (kind, who, [a, b, c
 
 proptest! {
     #[test]
-    fn the_group_holds_what_full_copies_would(events in events()) {
+    fn the_group_matches_a_model_with_full_message_copies(events in events()) {
         let mut pair = Pair { world: World::limited(MESSAGES_MAX, BYTES_MAX, u64::MAX), ..Pair::default() };
         pair.naive.now = 1_700_000_000_000;
         pair.world.now = ClusterTime(pair.naive.now);
@@ -275,7 +275,7 @@ proptest! {
     }
 
     #[test]
-    fn replicas_of_a_crowded_group_agree_and_nothing_is_left_behind(
+    fn replicas_of_a_full_group_agree_and_leak_nothing(
         events in events(),
         policy in prop::sample::select(vec![QueuePolicy::DropNewest, QueuePolicy::DropOldest, QueuePolicy::Reject]),
         format_7_from in 0..80_usize,

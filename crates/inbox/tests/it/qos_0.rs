@@ -17,7 +17,7 @@ fn publish_now(world: &mut World, payload: &str, qos: QoS) {
 }
 
 #[test]
-fn only_an_offline_client_gets_them_and_only_from_a_node_that_knew_it_was_offline() {
+fn qos_0_is_queued_only_for_a_client_that_the_sender_knew_was_offline() {
     let mut world = queueing(QueuePolicy::DropNewest);
     let attachment = world.attach(connection("car", 1)).attachment;
     world.subscribe(attachment, subscription("t", QoS::AtMostOnce));
@@ -52,7 +52,7 @@ fn every_detach_announces_the_route_and_turning_the_setting_off_withdraws_it() {
 }
 
 #[test]
-fn they_never_exceed_the_queue_limit() {
+fn qos_0_messages_never_exceed_the_queue_limit() {
     for (policy, kept) in [
         (QueuePolicy::DropNewest, "0:a 1:b 2:c"),
         (QueuePolicy::DropOldest, "1:b 2:c 3:d"),

@@ -3,7 +3,7 @@
 use crate::world::*;
 
 #[test]
-fn a_page_is_bounded_and_says_where_to_read_on() {
+fn a_page_is_bounded_and_returns_the_next_position() {
     let mut world = World::default();
     let car = world.subscriber("car", "t");
     world.publish_times(5, publish("t", "a", AtLeastOnce));
@@ -23,7 +23,7 @@ fn a_page_is_bounded_and_says_where_to_read_on() {
 }
 
 #[test]
-fn a_follower_is_never_sent_back_and_is_told_what_a_snapshot_has_lost() {
+fn a_follower_never_rewinds_and_sees_gaps_caused_by_a_snapshot() {
     let mut world = World::default();
     world.subscriber("car", "t");
     world.publish(publish("t", "a", AtLeastOnce));
@@ -70,7 +70,7 @@ fn pages_of_sessions_are_bounded_in_number_and_bytes() {
 }
 
 #[test]
-fn operators_see_who_has_a_filter_and_how_far_members_lag() {
+fn queries_report_the_subscribers_of_a_filter_and_member_lag() {
     let mut world = World::default();
     world.subscriber("car", "t");
     world.subscriber("one", JOBS);

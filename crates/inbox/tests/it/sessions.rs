@@ -3,7 +3,7 @@
 use crate::world::*;
 
 #[test]
-fn what_is_said_for_a_former_connection_changes_nothing() {
+fn commands_for_a_stale_connection_are_ignored() {
     let mut world = World::default();
     let former = world.subscriber("car", "t");
     world.publish(publish("t", "a", ExactlyOnce));
@@ -18,7 +18,7 @@ fn what_is_said_for_a_former_connection_changes_nothing() {
 }
 
 #[test]
-fn another_session_another_account_and_a_late_return_find_nothing() {
+fn an_inbox_is_not_resumed_by_another_session_or_user_or_after_expiry() {
     let next = || connection("car", 2);
     for (attach, now) in [
         (Attach { session: Epoch(2), ..next() }, 0),
@@ -45,7 +45,7 @@ fn a_session_with_expiry_0_has_an_inbox_and_no_late_attach_brings_it_back() {
 }
 
 #[test]
-fn a_claim_that_began_anew_ends_only_an_earlier_session() {
+fn a_clean_start_claim_ends_only_an_earlier_session() {
     let mut world = World::default();
     world.attach(connection("car", 1));
     world.attach(connection("van", 3));
@@ -71,7 +71,7 @@ fn a_connection_that_never_reports_its_end_may_have_sent_a_whole_window() {
 }
 
 #[test]
-fn a_batch_counts_once_in_its_turn_and_not_behind_its_fence() {
+fn a_batch_applies_once_in_sequence_and_never_after_its_fence() {
     let mut world = World::default();
     world.subscriber("car", "t");
     let [a, b, c] = ["a", "b", "c"].map(|text| world.batch(vec![Operation::Publish(publish("t", text, AtLeastOnce))]));
@@ -85,7 +85,7 @@ fn a_batch_counts_once_in_its_turn_and_not_behind_its_fence() {
 }
 
 #[test]
-fn a_subscription_is_revoked_only_from_a_session_that_is_still_away() {
+fn a_subscription_is_revoked_only_while_the_session_is_offline() {
     let mut world = World::default();
     let car = world.subscriber("car", "t");
     let revoke = |epoch| InboxMaintenance::Revoke(client("car"), Epoch(epoch), "t".into());
@@ -96,7 +96,7 @@ fn a_subscription_is_revoked_only_from_a_session_that_is_still_away() {
 }
 
 #[test]
-fn an_import_keeps_its_numbers_and_what_came_both_ways_comes_once() {
+fn an_import_keeps_sequence_numbers_and_removes_duplicates() {
     let mut world = World::default();
     let car = world.attach(Attach { expects_import: true, ..connection("car", 1) }).attachment;
     world.subscribe(car, subscription("t", ExactlyOnce));
@@ -132,7 +132,7 @@ fn an_inbox_whose_import_never_ends_holds_no_session() {
 }
 
 #[test]
-fn the_parts_of_a_backup_count_once_and_beyond_all_limits() {
+fn backup_parts_apply_once_and_bypass_limits() {
     let mut world = World::limited(0, 0, 0);
     let outcomes = [1, 0, 0].map(|number| world.housekeep(restore(number, "car")));
     assert_eq!(outcomes, [Outcome::Stale, Outcome::Done, Outcome::Done]);

@@ -3,7 +3,7 @@
 use crate::world::*;
 
 #[test]
-fn connected_members_with_room_take_turns_and_those_that_are_away_come_last() {
+fn connected_members_with_capacity_rotate_and_offline_members_come_last() {
     let mut world = World::limited(10, 150, u64::MAX);
     let [away, _, _, careless] = ["away", "one", "two", "careless"].map(|name| world.subscriber(name, JOBS));
     world.detach(away, 0, 10);
@@ -36,7 +36,7 @@ fn a_hash_keeps_its_member_when_another_leaves() {
 }
 
 #[test]
-fn a_member_gives_up_all_but_what_may_have_been_sent_at_qos_2() {
+fn a_member_returns_all_messages_except_possibly_sent_qos_2() {
     for expiry_s in [0, 10] {
         let mut world = World::default();
         let member = world.subscriber("one", JOBS);
@@ -55,7 +55,7 @@ fn a_member_gives_up_all_but_what_may_have_been_sent_at_qos_2() {
 }
 
 #[test]
-fn orphans_are_bounded_and_no_member_gives_up_what_would_be_dropped() {
+fn orphans_are_bounded_and_members_keep_messages_that_would_be_dropped() {
     let mut world = World::default();
     world.housekeep(from_group(0, 1, vec![job("", AtLeastOnce); 65_538]));
     assert_eq!((world.state.counts().messages, world.state.counts().dropped_full), (65_536, 2));

@@ -84,7 +84,7 @@ fn the_stored_log_has_every_variant() {
 }
 
 #[test]
-fn questions_and_answers_keep_their_bytes() {
+fn query_and_response_encoding_is_stable() {
     let World { state, now, node, .. } = history();
     let readers = [
         Reader::Connection(Attachment(5)),
@@ -110,7 +110,7 @@ fn questions_and_answers_keep_their_bytes() {
 }
 
 #[test]
-fn a_snapshot_stays_as_it_was_taken_while_the_group_goes_on() {
+fn a_snapshot_is_unaffected_by_later_writes() {
     let mut world = history();
     let (snapshot, bytes) = (world.state.snapshot(), encode(&world.state));
     world.fence();

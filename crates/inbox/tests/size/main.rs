@@ -173,7 +173,7 @@ fn print_time(fan_out: u64) {
 }
 
 #[test]
-fn a_session_that_is_away_with_a_hundred_messages_costs_at_most_600_bytes() {
+fn an_offline_session_with_100_messages_costs_at_most_600_bytes() {
     // All are kept, or one would use the memory of the one before.
     let groups = [
         away(1, steady, BYTES_A_SESSION_MAX),

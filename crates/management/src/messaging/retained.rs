@@ -134,7 +134,7 @@ mod tests {
     use rollcall_types::PartitionId;
 
     #[test]
-    fn a_cursor_is_read_as_it_was_written_and_nothing_else_is() {
+    fn a_cursor_round_trips_and_other_input_is_rejected() {
         let place = RetainedPosition::after_topic(PartitionId(3), "a/ö\u{1}");
         assert_eq!(decode_cursor(&encode_cursor(&place)), Some(place));
         for text in ["", "x", "!", "e30"] {

@@ -21,7 +21,7 @@ fn answers(running: &Running, answers: &[(&str, Result<OnlineStatus, StatusError
 }
 
 #[test]
-fn a_batch_is_answered_in_the_order_asked_with_its_doubles() {
+fn batch_results_keep_request_order_and_duplicates() {
     let running = start();
     answers(&running, &[("b/2", Ok(online())), ("gone", Ok(OnlineStatus { online: false, ..online() }))]);
     let mut connection = running.connect();
@@ -45,7 +45,7 @@ fn a_batch_is_answered_in_the_order_asked_with_its_doubles() {
 }
 
 #[test]
-fn the_parameter_client_id_is_understood_and_json_is_taken_by_whatever_name() {
+fn a_batch_accepts_the_client_id_parameter_and_any_content_type() {
     let running = start();
     let mut connection = running.connect();
     // The second is what `curl -d` and Python's urllib send.
@@ -59,7 +59,7 @@ fn the_parameter_client_id_is_understood_and_json_is_taken_by_whatever_name() {
 }
 
 #[test]
-fn a_thousand_are_answered_and_one_more_is_refused_before_it_costs() {
+fn a_batch_over_1000_ids_is_rejected_without_charge() {
     let running = start();
     let mut connection = running.connect();
     let many: Vec<String> = (0..1001).map(|n| format!("VIN{n:07}")).collect();
@@ -75,7 +75,7 @@ fn a_thousand_are_answered_and_one_more_is_refused_before_it_costs() {
 }
 
 #[test]
-fn what_is_no_batch_is_refused_with_the_reason_and_costs_nothing() {
+fn an_invalid_batch_is_rejected_with_a_reason_and_not_charged() {
     let running = start_with(GatewayConfig { client_id_bytes_max: 20, ..GatewayConfig::default() });
     let mut connection = running.connect();
     let long = ids(&["ok", &"x".repeat(21)]);
@@ -106,7 +106,7 @@ fn what_is_no_batch_is_refused_with_the_reason_and_costs_nothing() {
 }
 
 #[test]
-fn too_many_bytes_have_a_code_of_their_own() {
+fn an_oversized_batch_has_its_own_error_code() {
     let running = start();
     let answer = running.connect().post(PATH, &json(), &" ".repeat((1 << 20) + 1));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (413, "body_too_large"));
@@ -122,7 +122,7 @@ fn too_many_bytes_have_a_code_of_their_own() {
 }
 
 #[test]
-fn one_that_cannot_be_answered_leaves_none_answered() {
+fn one_failed_lookup_fails_the_whole_batch() {
     let running = start();
     let mut connection = running.connect();
     for (error, code) in
@@ -154,7 +154,7 @@ fn over_quota_nothing_is_looked_up() {
 }
 
 #[test]
-fn nobody_asks_without_the_right_credentials_and_permission() {
+fn a_batch_requires_credentials_and_permission() {
     let running = start();
     let mut connection = running.connect();
     // The body is small, so the connection is kept: the second answer would not be where it is otherwise.
@@ -169,7 +169,7 @@ fn nobody_asks_without_the_right_credentials_and_permission() {
 }
 
 #[test]
-fn a_batch_is_only_posted() {
+fn a_batch_requires_post() {
     let running = start();
     let mut connection = running.connect();
     for method in ["GET", "HEAD", "PUT", "DELETE"] {

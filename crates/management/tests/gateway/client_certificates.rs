@@ -93,7 +93,7 @@ impl Secured {
 }
 
 #[test]
-fn a_device_is_known_by_its_certificate_alone_and_is_the_client_of_its_common_name() {
+fn a_certificate_alone_authenticates_a_device_as_its_common_name() {
     let secured = start(false);
     let https = secured.gateway.addresses().https;
     let mut device = secured.connect(https, Some("device-1"));
@@ -119,7 +119,7 @@ fn a_device_is_known_by_its_certificate_alone_and_is_the_client_of_its_common_na
 }
 
 #[test]
-fn a_password_counts_before_a_certificate_and_alone_where_none_is_shown() {
+fn a_password_takes_precedence_over_a_certificate_and_works_without_one() {
     let secured = start(true);
     let https = secured.gateway.addresses().https;
     for device in [Some("device-1"), None] {
@@ -133,7 +133,7 @@ fn a_password_counts_before_a_certificate_and_alone_where_none_is_shown() {
 }
 
 #[test]
-fn the_admin_listener_speaks_tls_and_asks_nobody_for_a_certificate() {
+fn the_admin_listener_uses_tls_without_requesting_client_certificates() {
     let secured = start(false);
     let admin = secured.gateway.addresses().admin;
     *secured.world.role.lock().unwrap() = rollcall_contracts::Role::Viewer;

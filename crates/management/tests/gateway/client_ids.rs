@@ -92,7 +92,7 @@ fn characters_that_need_no_escape_are_taken_as_they_are() {
 }
 
 #[test]
-fn what_is_no_client_id_is_refused_and_costs_nothing() {
+fn an_invalid_client_id_is_rejected_and_not_charged() {
     let running = start();
     let mut connection = running.connect();
     let segments = [

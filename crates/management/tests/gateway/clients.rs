@@ -23,7 +23,7 @@ fn asked(running: &Running) -> Vec<ClientListQuery> {
 }
 
 #[test]
-fn a_page_goes_on_where_the_one_before_ended_and_the_last_has_no_cursor() {
+fn pages_are_contiguous_and_the_last_has_no_cursor() {
     let running = start();
     let mut connection = running.connect();
     page(&running, &["a", "b"], Some("bb"));
@@ -47,7 +47,7 @@ fn a_page_goes_on_where_the_one_before_ended_and_the_last_has_no_cursor() {
 }
 
 #[test]
-fn filters_are_handed_on_and_a_limit_is_always_there() {
+fn list_filters_are_forwarded_and_always_have_a_limit() {
     let running = start();
     let mut connection = running.connect();
     assert_eq!(connection.ask("GET", "/clients", GOOD).status(), 200);
@@ -66,7 +66,7 @@ fn filters_are_handed_on_and_a_limit_is_always_there() {
 }
 
 #[test]
-fn what_is_not_understood_is_refused_and_costs_nothing() {
+fn invalid_list_parameters_are_rejected_and_not_charged() {
     let running = start();
     let mut connection = running.connect();
     page(&running, &["a"], Some("a"));

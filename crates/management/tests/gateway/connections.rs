@@ -99,7 +99,7 @@ fn a_large_body_is_refused_and_ends_the_connection() {
 }
 
 #[test]
-fn an_upgrade_is_not_taken_and_the_question_answered() {
+fn an_upgrade_header_is_ignored_and_the_query_is_served() {
     let running = start();
     for upgrade in ["Upgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n", "Upgrade: websocket\r\n"] {
         let mut connection = running.connect();
@@ -110,7 +110,7 @@ fn an_upgrade_is_not_taken_and_the_question_answered() {
 }
 
 #[test]
-fn a_client_that_does_not_finish_its_request_head_is_cut() {
+fn an_incomplete_request_head_times_out() {
     let config = GatewayConfig { request_head_timeout: Duration::from_millis(200), ..GatewayConfig::default() };
     let running = start_with(config);
     let mut connection = running.connect();

@@ -113,7 +113,7 @@ fn every_step_of_housekeeping_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn every_outcome_of_format_1_is_read_and_written_as_ever() {
+fn format_1_outcome_encoding_is_stable() {
     let displaced = ReplacedClaim { owner: owner(2, 5), epoch: Epoch(8) };
     let outcomes = vec![
         Outcome::Claimed { epoch: Epoch(9), displaced: None },

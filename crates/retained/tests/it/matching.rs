@@ -25,7 +25,7 @@ fn naive(filter: &str, topic: &str) -> bool {
 }
 
 #[test]
-fn the_examples_of_the_standard_hold() {
+fn matching_follows_the_specification_examples() {
     let state = keeping(&["sport", "sport/", "sport/tennis/player1", "sports", "/finance", "$SYS/x", "sport!", "a"]);
     for (filter, expected) in [
         ("sport/tennis/player1/#", &["sport/tennis/player1"][..]),

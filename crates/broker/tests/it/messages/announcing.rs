@@ -30,7 +30,7 @@ fn granted(is_new: bool) -> SubscribeResult {
 }
 
 #[tokio::test]
-async fn each_coming_and_going_is_told_once() {
+async fn each_added_and_removed_route_is_announced_once() {
     let (world, board) = with_board(BrokerConfig::default());
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     world.subscribe(&a, "x/+");
@@ -51,7 +51,7 @@ async fn each_coming_and_going_is_told_once() {
 }
 
 #[tokio::test]
-async fn a_subscribe_is_answered_when_the_others_know() {
+async fn suback_waits_until_peers_have_the_route() {
     let (world, board) = with_board(BrokerConfig::default());
     let known = board.others();
     let held = world.connect("c").await;
@@ -66,7 +66,7 @@ async fn a_subscribe_is_answered_when_the_others_know() {
 }
 
 #[tokio::test]
-async fn what_was_refused_already_waits_for_nobody() {
+async fn a_rejected_subscription_does_not_wait_for_peers() {
     let (world, board) = with_board(BrokerConfig::default());
     let _known = board.others();
     let held = world.connect("c").await;
@@ -79,7 +79,7 @@ async fn what_was_refused_already_waits_for_nobody() {
 }
 
 #[tokio::test]
-async fn what_the_others_cannot_be_told_is_refused_and_only_what_was_new_goes() {
+async fn a_failed_announcement_rolls_back_only_new_subscriptions() {
     let (world, board) = with_board(BrokerConfig::default());
     world.lease.lease_ms.store(20, Ordering::SeqCst);
     let held = world.connect("c").await;
@@ -102,7 +102,7 @@ async fn what_the_others_cannot_be_told_is_refused_and_only_what_was_new_goes() 
 }
 
 #[tokio::test]
-async fn a_subscription_of_a_session_that_is_gone_is_not_taken_back_from_another() {
+async fn a_rollback_for_an_ended_session_does_not_affect_its_successor() {
     let (world, board) = with_board(BrokerConfig::default());
     let known = board.others();
     let first = world.connect_for("c", true, 60).await;
@@ -123,7 +123,7 @@ async fn a_subscription_of_a_session_that_is_gone_is_not_taken_back_from_another
 }
 
 #[tokio::test]
-async fn members_with_a_connection_are_counted_and_all_of_them_where_none_has_one() {
+async fn the_member_count_uses_connected_members_or_all_if_none_is_connected() {
     let (world, board) = with_board(BrokerConfig::default());
     let (a, b) = (world.connect_for("a", true, 60).await, world.connect_for("b", true, 60).await);
     world.subscribe(&a, "$share/g/x");

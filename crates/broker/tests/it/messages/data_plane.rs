@@ -31,7 +31,7 @@ async fn publish(world: &World, message: &Message) -> Result<PublishAccepted, Pu
 }
 
 #[tokio::test]
-async fn subscribers_have_a_message_when_its_publisher_hears_so_and_it_costs_one() {
+async fn a_publish_is_delivered_before_its_response_and_charged_once() {
     let world = World::default();
     let a = world.connect("a").await;
     assert_eq!(publish(&world, &message("t")).await, Ok(PublishAccepted { matched: false }));
@@ -62,7 +62,7 @@ async fn an_acknowledged_message_waits_for_the_other_nodes_and_for_the_lease() {
 }
 
 #[tokio::test]
-async fn what_is_not_admitted_reaches_nobody_and_a_forbidden_topic_costs_nothing() {
+async fn a_rejected_publish_is_not_delivered_and_a_forbidden_one_is_not_charged() {
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "#");
@@ -78,7 +78,7 @@ async fn what_is_not_admitted_reaches_nobody_and_a_forbidden_topic_costs_nothing
 }
 
 #[tokio::test]
-async fn a_retained_message_is_committed_before_anybody_gets_it_whatever_its_qos() {
+async fn a_retained_message_is_committed_before_delivery_at_any_qos() {
     let store = Arc::new(FakeRetained::default());
     let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let a = world.connect("a").await;
@@ -103,7 +103,7 @@ async fn a_retained_message_is_committed_before_anybody_gets_it_whatever_its_qos
 }
 
 #[tokio::test]
-async fn a_publisher_that_hangs_up_stops_no_message_that_is_under_way() {
+async fn a_publisher_disconnect_does_not_cancel_an_in_flight_message() {
     let store = Arc::new(FakeRetained::default());
     let world = World::with(Extensions { retained: Some(store.clone()), ..Extensions::default() });
     let a = world.connect("a").await;
@@ -137,7 +137,7 @@ async fn a_message_for_one_client_goes_to_its_connection_or_its_node() {
 }
 
 #[tokio::test]
-async fn another_keep_alive_is_on_record_and_told_to_the_connection_that_holds() {
+async fn a_keep_alive_change_is_recorded_and_sent_to_the_current_connection() {
     let world = World::default();
     let a = world.connect("a").await;
     let epoch = a.connection().epoch();
@@ -154,7 +154,7 @@ async fn another_keep_alive_is_on_record_and_told_to_the_connection_that_holds()
 }
 
 #[tokio::test]
-async fn a_keep_alive_that_cannot_be_queued_for_the_record_is_not_in_force_either() {
+async fn a_keep_alive_change_that_cannot_be_recorded_is_not_applied() {
     let world = World::default();
     let a = world.connect("a").await;
     *world.store.status.lock().unwrap() = Some(Ok(status(true, a.connection().epoch().0, "here")));
@@ -175,7 +175,7 @@ async fn a_keep_alive_that_cannot_be_queued_for_the_record_is_not_in_force_eithe
 }
 
 #[tokio::test]
-async fn a_connection_without_a_keep_alive_is_given_none() {
+async fn a_disabled_keep_alive_cannot_be_changed() {
     let world = World::default();
     let a = world.connect_without_keep_alive("a").await;
     *world.store.status.lock().unwrap() = Some(Ok(status(true, a.connection().epoch().0, "here")));
@@ -184,7 +184,7 @@ async fn a_connection_without_a_keep_alive_is_given_none() {
 }
 
 #[tokio::test]
-async fn the_owner_on_another_node_is_asked_for_the_epoch_that_holds() {
+async fn a_request_to_a_remote_owner_carries_the_current_epoch() {
     let owners = Arc::new(FakeOwners::default());
     let world = World::with(Extensions { owners: Some(owners.clone()), ..Extensions::default() });
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 40, "n2")));

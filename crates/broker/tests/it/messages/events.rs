@@ -25,7 +25,7 @@ fn payloads(held: &HeldClaim) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn each_subscriber_gets_an_event_at_the_qos_it_asked_for_and_wildcards_do_not_reach_there() {
+async fn events_use_the_subscribed_qos_and_do_not_match_root_wildcards() {
     let world = World::default();
     let qos = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
     let mut watchers = Vec::new();
@@ -59,7 +59,7 @@ async fn each_subscriber_gets_an_event_at_the_qos_it_asked_for_and_wildcards_do_
 }
 
 #[tokio::test]
-async fn a_group_gets_each_event_once_and_all_of_a_client_at_one_member() {
+async fn a_shared_group_gets_each_event_once_with_client_affinity() {
     let world = World::default();
     let mut members = Vec::new();
     for number in 0..3 {
@@ -87,7 +87,7 @@ async fn a_group_gets_each_event_once_and_all_of_a_client_at_one_member() {
 
 /// At QoS 0, too.
 #[tokio::test]
-async fn who_tells_events_waits_for_a_subscriber_before_its_queue_is_full() {
+async fn event_dispatch_pauses_before_a_subscriber_queue_is_full() {
     let world = World::new(BrokerConfig { client_queue_messages: 10, ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/#");
@@ -113,7 +113,7 @@ async fn who_tells_events_waits_for_a_subscriber_before_its_queue_is_full() {
 /// Nothing under that root is ever retained, so a subscription that is still being made holds no event back, and
 /// none is lost however long that takes.
 #[tokio::test]
-async fn events_do_not_wait_for_what_is_retained() {
+async fn events_do_not_wait_for_retained_messages() {
     let world = World::new(BrokerConfig { client_queue_messages: 10, ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
     world.broker.retained.hold_live_messages(watcher.connection());
@@ -127,7 +127,7 @@ async fn events_do_not_wait_for_what_is_retained() {
 }
 
 #[tokio::test]
-async fn what_a_client_subscribes_to_is_told_in_order() {
+async fn subscription_events_are_published_in_order() {
     let world = World::new(BrokerConfig { node_name: "n1".to_owned(), ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/#");
@@ -161,7 +161,7 @@ async fn what_a_client_subscribes_to_is_told_in_order() {
 
 /// One event for all its subscriptions, and none for a session without any.
 #[tokio::test]
-async fn the_end_of_a_session_is_told_once_with_the_number_of_its_subscriptions() {
+async fn a_session_end_event_is_published_once_with_the_subscription_count() {
     let world = World::new(BrokerConfig { node_name: "n1".to_owned(), ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/session_ended");
@@ -189,7 +189,7 @@ async fn the_end_of_a_session_is_told_once_with_the_number_of_its_subscriptions(
 /// A client that stands still for a moment, as on a busy machine, misses nothing: events have more patience than an
 /// acknowledgement, and no endless one.
 #[tokio::test]
-async fn events_wait_on_for_a_subscriber_that_stands_still_for_a_moment() {
+async fn event_dispatch_waits_for_a_briefly_stalled_subscriber() {
     let world = World::new(BrokerConfig { client_queue_messages: 10, ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/#");
@@ -211,7 +211,7 @@ async fn events_wait_on_for_a_subscriber_that_stands_still_for_a_moment() {
 
 /// A reader that looks at the events alone must know when to look at the state.
 #[tokio::test]
-async fn whoever_missed_events_is_told_so_once_there_is_room() {
+async fn a_subscriber_that_missed_events_gets_a_gap_notice_once_its_queue_has_space() {
     let world = World::new(BrokerConfig { client_queue_messages: 10, ..BrokerConfig::default() });
     let (slow, quick, other) =
         (world.connect("slow").await, world.connect("quick").await, world.connect("other").await);
@@ -236,7 +236,7 @@ async fn whoever_missed_events_is_told_so_once_there_is_room() {
 }
 
 #[tokio::test]
-async fn what_a_feed_kept_no_more_is_told_to_all_who_ask_for_notices_but_to_no_group() {
+async fn a_feed_gap_is_reported_to_notice_subscribers_except_shared_groups() {
     let world = World::default();
     let (watcher, member) = (world.connect("watcher").await, world.connect("member").await);
     world.subscribe(&watcher, "$events/gap");

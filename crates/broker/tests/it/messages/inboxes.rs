@@ -93,7 +93,7 @@ async fn a_publisher_is_acknowledged_after_the_commit_and_the_subscriber_gets_on
 }
 
 #[tokio::test]
-async fn other_nodes_send_only_what_does_not_come_through_the_inbox() {
+async fn peers_forward_only_messages_that_bypass_the_inbox() {
     let node = Node::new(Some(Epoch(1)));
     let held = node.connect().await;
     node.subscribe(&held, QoS::AtMostOnce).await;
@@ -135,7 +135,7 @@ async fn a_change_to_qos_0_keeps_a_qos_2_message_that_waits_for_another_node() {
 }
 
 #[tokio::test]
-async fn a_qos_2_publisher_is_slowed_for_a_pressed_inbox_of_another_group() {
+async fn a_congested_inbox_of_another_group_throttles_a_qos_2_publisher() {
     let node = Node::new(Some(Epoch(1)));
     let held = node.connect().await;
     let inboxes = vec![(PRESSED, Recipients { plain: true, ..Recipients::default() })];
@@ -146,7 +146,7 @@ async fn a_qos_2_publisher_is_slowed_for_a_pressed_inbox_of_another_group() {
 }
 
 #[tokio::test]
-async fn a_connect_that_is_given_up_leaves_the_session_away() {
+async fn a_cancelled_connect_leaves_the_session_offline() {
     let node = Node::new(Some(Epoch(1)));
     node.log.held.send_replace(true);
     assert!(poll(&mut Box::pin(node.connect())).is_pending());

@@ -41,7 +41,7 @@ async fn a_message_reaches_each_matching_session_once_and_every_other_node() {
 }
 
 #[tokio::test]
-async fn what_another_node_hands_over_is_delivered_here_and_goes_no_further() {
+async fn a_forwarded_message_is_delivered_locally_and_not_forwarded_again() {
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
@@ -65,7 +65,7 @@ async fn subscription_identifiers_of_all_matching_filters_come_with_the_one_mess
 }
 
 #[tokio::test]
-async fn no_local_keeps_ones_own_messages_away_and_nobody_elses() {
+async fn no_local_suppresses_only_the_clients_own_messages() {
     let world = World::default();
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     let quiet = RequestedSubscription { no_local: true, ..requested("t") };
@@ -106,7 +106,7 @@ async fn only_the_broker_publishes_under_its_own_topics() {
 }
 
 #[tokio::test]
-async fn publishes_and_deliveries_are_charged_and_over_quota_nothing_goes_on() {
+async fn publishes_and_deliveries_are_charged_and_stop_over_quota() {
     let world = World::default();
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     world.subscribe(&a, "t");

@@ -11,7 +11,7 @@ use rollcall_types::Epoch;
 use std::sync::Arc;
 
 #[tokio::test]
-async fn a_client_here_gets_it_by_its_present_connection_and_subscribers_as_any_other() {
+async fn a_p2p_message_reaches_the_local_client_and_ordinary_subscribers() {
     let world = World::default();
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     let c = world.connect("c").await;
@@ -33,7 +33,7 @@ async fn a_client_here_gets_it_by_its_present_connection_and_subscribers_as_any_
 }
 
 #[tokio::test]
-async fn what_another_node_sends_again_under_its_number_is_delivered_once() {
+async fn a_resent_p2p_message_is_deduplicated_by_sequence_number() {
     let world = World::default();
     let a = world.connect("a").await;
     let epoch = a.connection().epoch();
@@ -48,7 +48,7 @@ async fn what_another_node_sends_again_under_its_number_is_delivered_once() {
 }
 
 #[tokio::test]
-async fn a_client_elsewhere_gets_it_through_its_node_and_one_that_is_offline_not_at_all() {
+async fn a_p2p_message_reaches_a_remote_client_but_not_an_offline_one() {
     let owners = Arc::new(FakeOwners::default());
     let world = World::with(Extensions { owners: Some(owners.clone()), ..Extensions::default() });
     let b = world.connect("b").await;

@@ -42,7 +42,7 @@ fn retained(topic: &str, qos: QoS) -> Arc<Message> {
 }
 
 #[tokio::test]
-async fn a_connection_knows_whether_messages_wait_and_whether_behind_what_is_retained() {
+async fn a_connection_sees_whether_queued_messages_wait_behind_retained_ones() {
     let world = World::default();
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     let known = || (a.connection().has_pending_messages(), a.connection().has_held_back_messages());
@@ -59,7 +59,7 @@ async fn a_connection_knows_whether_messages_wait_and_whether_behind_what_is_ret
 }
 
 #[tokio::test]
-async fn a_new_subscription_gets_what_is_retained_with_the_flag_and_its_identifier() {
+async fn retained_messages_carry_the_retain_flag_and_subscription_identifier() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     for topic in ["a/1", "b", "a/2", "a/3", "$x"] {
         store.kept.lock().unwrap().push(retained(topic, QoS::AtLeastOnce));
@@ -114,7 +114,7 @@ async fn retained_delivery_stops_when_the_subscription_is_removed_and_pauses_whi
 }
 
 #[tokio::test]
-async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
+async fn an_acknowledged_retained_message_is_stored_before_delivery() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
@@ -142,7 +142,7 @@ async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
 }
 
 #[tokio::test]
-async fn a_connection_that_ends_is_not_waited_for() {
+async fn retained_delivery_does_not_wait_for_a_closed_connection() {
     let Serving { world, store, .. } =
         &Serving::new(BrokerConfig { client_queue_messages: 1, ..BrokerConfig::default() });
     for n in 0..3 {
@@ -162,7 +162,7 @@ async fn a_connection_that_ends_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn clients_that_take_nothing_keep_no_others_waiting() {
+async fn stalled_clients_do_not_block_retained_delivery_to_others() {
     let Serving { world, store, .. } =
         &Serving::new(BrokerConfig { client_queue_messages: 4, ..BrokerConfig::default() });
     for n in 0..9 {
@@ -185,7 +185,7 @@ async fn clients_that_take_nothing_keep_no_others_waiting() {
 }
 
 #[tokio::test]
-async fn live_messages_wait_for_a_store_that_does_not_answer_but_for_a_moment() {
+async fn live_messages_wait_only_briefly_for_an_unresponsive_retained_store() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.failures.store(usize::MAX, Ordering::SeqCst);
     let a = world.connect("a").await;
@@ -226,7 +226,7 @@ async fn an_older_message_of_a_topic_never_comes_behind_a_newer_one() {
 }
 
 #[tokio::test]
-async fn what_is_retained_comes_before_live_messages() {
+async fn retained_messages_precede_live_messages() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.kept.lock().unwrap().push(retained("t", QoS::AtMostOnce));
     store.failures.store(3, Ordering::SeqCst);
@@ -243,7 +243,7 @@ async fn what_is_retained_comes_before_live_messages() {
 }
 
 #[tokio::test]
-async fn what_is_published_after_the_suback_comes_once_and_live_though_the_store_has_it_already() {
+async fn a_publish_after_suback_is_delivered_once_as_live_even_if_already_retained() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.kept.lock().unwrap().extend([retained("t", QoS::AtMostOnce), retained("u", QoS::AtMostOnce)]);
     store.failures.store(3, Ordering::SeqCst);
@@ -258,7 +258,7 @@ async fn what_is_published_after_the_suback_comes_once_and_live_though_the_store
 }
 
 #[tokio::test]
-async fn what_the_store_has_before_it_comes_live_comes_once_and_live() {
+async fn a_message_stored_before_its_live_copy_arrives_is_delivered_once_as_live() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.just_kept.store(true, Ordering::SeqCst);
     store.kept.lock().unwrap().push(retained("t", QoS::AtLeastOnce));
@@ -276,7 +276,7 @@ async fn what_the_store_has_before_it_comes_live_comes_once_and_live() {
 }
 
 #[tokio::test]
-async fn what_was_kept_a_moment_ago_and_does_not_come_live_comes_all_the_same() {
+async fn a_recently_retained_message_without_a_live_copy_is_still_delivered() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.just_kept.store(true, Ordering::SeqCst);
     store.kept.lock().unwrap().extend(["t", "u"].map(|topic| retained(topic, QoS::AtLeastOnce)));

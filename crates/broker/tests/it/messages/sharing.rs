@@ -45,7 +45,7 @@ fn small() -> World {
 }
 
 #[tokio::test]
-async fn a_group_that_another_node_was_chosen_for_is_not_served_here() {
+async fn a_shared_group_assigned_to_another_node_is_not_served_locally() {
     let world = World::default();
     let (member, plain) = (world.connect("member").await, world.connect("plain").await);
     world.subscribe(&member, GROUP);
@@ -64,7 +64,7 @@ async fn a_group_that_another_node_was_chosen_for_is_not_served_here() {
 }
 
 #[tokio::test]
-async fn a_peer_that_chose_this_node_hears_what_cannot_be_served() {
+async fn unserved_shared_groups_are_reported_to_the_forwarding_peer() {
     let world = World::default();
     let (member, plain) = (world.connect("member").await, world.connect("plain").await);
     world.subscribe(&member, GROUP);
@@ -86,7 +86,7 @@ async fn a_peer_that_chose_this_node_hears_what_cannot_be_served() {
 }
 
 #[tokio::test]
-async fn what_no_member_here_can_take_goes_to_other_nodes_until_one_does() {
+async fn a_shared_message_without_a_local_member_is_retried_on_other_nodes() {
     let world = small();
     let from = world.connect("publisher").await;
     let member = full_member(&world).await;
@@ -98,7 +98,7 @@ async fn what_no_member_here_can_take_goes_to_other_nodes_until_one_does() {
 }
 
 #[tokio::test]
-async fn so_many_nodes_are_tried_and_no_more() {
+async fn shared_delivery_tries_a_limited_number_of_nodes() {
     let world = small();
     let from = world.connect("publisher").await;
     let _member = full_member(&world).await;
@@ -108,7 +108,7 @@ async fn so_many_nodes_are_tried_and_no_more() {
 }
 
 #[tokio::test]
-async fn a_message_that_its_node_did_not_serve_comes_back_here() {
+async fn an_unserved_shared_message_returns_to_its_origin_node() {
     let world = World::default();
     let (from, member) = (world.connect("publisher").await, world.connect("member").await);
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
@@ -124,7 +124,7 @@ async fn a_message_that_its_node_did_not_serve_comes_back_here() {
 }
 
 #[tokio::test]
-async fn without_the_lease_it_is_not_known_that_nobody_wants_a_message() {
+async fn no_matching_subscribers_is_not_reported_without_a_lease() {
     let world = World::default();
     let from = world.connect("publisher").await;
     world.lease.lose();
@@ -133,7 +133,7 @@ async fn without_the_lease_it_is_not_known_that_nobody_wants_a_message() {
 }
 
 #[tokio::test]
-async fn the_lease_counts_after_the_last_node_that_was_tried() {
+async fn the_lease_is_checked_after_the_last_delivery_attempt() {
     let world = small();
     let from = world.connect("publisher").await;
     let _member = full_member(&world).await;
@@ -144,7 +144,7 @@ async fn the_lease_counts_after_the_last_node_that_was_tried() {
 }
 
 #[tokio::test]
-async fn what_the_last_member_here_leaves_goes_to_other_nodes() {
+async fn messages_of_the_last_local_member_move_to_other_nodes() {
     let world = World::default();
     let member = world.connect_for("member", true, 60).await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
@@ -199,7 +199,7 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
 }
 
 #[tokio::test]
-async fn a_publish_that_only_others_want_has_matched() {
+async fn a_publish_with_only_remote_subscribers_counts_as_matched() {
     let world = World::default();
     let from = world.connect("publisher").await;
     let spread = FanOut { peers: vec![(NodeId(2), NodeDelivery::plain())], ..FanOut::local_only() };
@@ -238,7 +238,7 @@ async fn each_strategy_chooses_members_in_its_own_way() {
 }
 
 #[tokio::test]
-async fn by_the_hash_a_member_that_is_away_or_full_hands_its_clients_to_one_other() {
+async fn the_hash_strategy_uses_one_fallback_for_an_offline_or_full_member() {
     let config =
         BrokerConfig { shared_strategy: Strategy::HashOfClient, client_queue_messages: 1, ..BrokerConfig::default() };
     let world = World::new(config);
@@ -259,7 +259,7 @@ async fn by_the_hash_a_member_that_is_away_or_full_hands_its_clients_to_one_othe
 }
 
 #[test]
-fn what_the_members_of_a_group_are_behind_can_be_read() {
+fn the_lag_of_shared_group_members_is_reported() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let handle = recorder.handle();
     let behind = |all: u64, group: u64| {

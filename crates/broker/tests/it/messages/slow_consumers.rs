@@ -56,7 +56,7 @@ fn take(consumer: &HeldClaim, count: usize) {
 }
 
 #[tokio::test]
-async fn a_publisher_is_held_from_half_a_queue_on_and_let_go_when_the_consumer_takes() {
+async fn backpressure_starts_at_half_a_queue_and_ends_when_the_consumer_reads() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     let (mut first, mut second) = (slowed(&world, &publisher), slowed(&world, &publisher));
@@ -70,7 +70,7 @@ async fn a_publisher_is_held_from_half_a_queue_on_and_let_go_when_the_consumer_t
 
 /// What waits behind retained messages will be in the same queue.
 #[tokio::test]
-async fn a_publisher_is_held_by_what_waits_behind_retained_messages_too() {
+async fn messages_queued_behind_retained_ones_cause_backpressure() {
     let (world, consumer, publisher) = world().await;
     world.broker.retained.hold_live_messages(consumer.connection());
     publish(&world, &publisher, 4);
@@ -83,7 +83,7 @@ async fn a_publisher_is_held_by_what_waits_behind_retained_messages_too() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_takes_too_little_is_waited_for_up_to_the_bound_again_and_again() {
+async fn a_slow_consumer_repeatedly_delays_publishers_up_to_the_timeout() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     for _ in 0..2 {
@@ -99,7 +99,7 @@ async fn a_consumer_that_takes_too_little_is_waited_for_up_to_the_bound_again_an
 }
 
 #[tokio::test]
-async fn a_stuck_consumer_holds_nobody_twice_until_it_has_drained() {
+async fn a_stalled_consumer_causes_no_more_backpressure_until_it_drains() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     let mut first = slowed(&world, &publisher);
@@ -113,7 +113,7 @@ async fn a_stuck_consumer_holds_nobody_twice_until_it_has_drained() {
 }
 
 #[tokio::test]
-async fn a_wait_that_runs_out_with_nothing_taken_finds_the_consumer_stuck() {
+async fn a_timeout_without_progress_marks_the_consumer_as_stalled() {
     let (world, _consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     let (first, begun) = (slowed(&world, &publisher), Instant::now());
@@ -124,7 +124,7 @@ async fn a_wait_that_runs_out_with_nothing_taken_finds_the_consumer_stuck() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_away_is_never_waited_for_and_one_that_goes_no_longer() {
+async fn an_offline_or_disconnecting_client_causes_no_backpressure() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     let mut waiting = slowed(&world, &publisher);
@@ -137,7 +137,7 @@ async fn a_client_that_is_away_is_never_waited_for_and_one_that_goes_no_longer()
 }
 
 #[tokio::test]
-async fn qos_0_neither_waits_nor_presses() {
+async fn qos_0_neither_receives_nor_causes_backpressure() {
     let (world, consumer, publisher) = world().await;
     for _ in 0..8 {
         assert_eq!(world.publish(publisher.connection(), &message_at("t", QoS::AtMostOnce)), ACCEPTED);
@@ -155,7 +155,7 @@ async fn qos_0_neither_waits_nor_presses() {
 }
 
 #[tokio::test]
-async fn a_message_for_one_pressed_client_is_acknowledged_later_too() {
+async fn a_p2p_message_to_a_congested_client_is_acknowledged_late() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     let (online, epoch) = (true, Some(consumer.connection().epoch()));
@@ -173,7 +173,7 @@ async fn a_message_for_one_pressed_client_is_acknowledged_later_too() {
 }
 
 #[tokio::test]
-async fn other_nodes_are_told_how_long_their_publishers_should_wait() {
+async fn the_backpressure_delay_is_reported_to_peers() {
     let (world, consumer, _publisher) = world().await;
     let waits: Vec<_> = (0..9)
         .map(|_| world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce)).map(|w| w.as_millis()))

@@ -33,7 +33,7 @@ fn a_revoked_certificate_is_deleted_only_once_it_has_expired() {
 }
 
 #[test]
-fn a_certificate_counts_while_it_and_its_authority_are_active() {
+fn a_certificate_is_valid_while_it_and_its_authority_are_active() {
     let mut cluster = Cluster::new();
     let (a1, c1) = (|| "a1".to_owned(), || "c1".to_owned());
     let register = |state| ManagedChange::RegisterCertificate { id: c1(), certificate: Box::new(certificate(state)) };
@@ -90,7 +90,7 @@ fn a_certificate_counts_while_it_and_its_authority_are_active() {
 }
 
 #[test]
-fn authorities_are_so_many_at_most() {
+fn the_number_of_authorities_is_limited() {
     let mut cluster = Cluster::new();
     for request in 0..AUTHORITIES_MAX as u64 {
         let change = ManagedChange::RegisterAuthority { id: request.to_string(), authority: Box::new(authority()) };

@@ -118,7 +118,7 @@ pub(crate) fn refused(refusal: ClusterRefusal) -> ClusterOutcome {
 }
 
 #[test]
-fn a_change_is_made_under_its_condition_alone() {
+fn a_change_applies_only_if_its_precondition_holds() {
     let mut cluster = Cluster::new();
     let put = |role| ManagedChange::PutUser(user("dev", role));
     let first = user("dev", Role::Client).tag();
@@ -159,7 +159,7 @@ fn names(cluster: &Cluster) -> Vec<&str> {
 }
 
 #[test]
-fn nothing_is_open_once_the_last_policy_is_deleted() {
+fn deleting_the_last_policy_denies_everything() {
     let mut cluster = Cluster::with_policies(Policy::initial_list(Vec::new()));
     assert!(may_publish(&cluster));
     assert_eq!(names(&cluster), ["default_policy"]);
@@ -176,7 +176,7 @@ fn nothing_is_open_once_the_last_policy_is_deleted() {
 }
 
 #[test]
-fn a_new_policy_stands_before_the_default_one_which_would_hide_it() {
+fn a_new_policy_is_inserted_before_the_default_policy() {
     let mut cluster = Cluster::with_policies(Policy::initial_list(Vec::new()));
     let put = |name, effect| ManagedChange::PutPolicy(Box::new(policy(name, effect)));
     cluster.always(1, put("closed", Effect::Deny));
@@ -191,7 +191,7 @@ fn a_new_policy_stands_before_the_default_one_which_would_hide_it() {
 }
 
 #[test]
-fn a_cluster_founded_before_the_default_policy_was_stored_is_as_open_as_it_was() {
+fn a_cluster_that_predates_the_stored_default_policy_keeps_its_permissions() {
     let mut cluster = Cluster::new();
     assert!(may_publish(&cluster));
     // What is proposed before the first deletion.
@@ -203,7 +203,7 @@ fn a_cluster_founded_before_the_default_policy_was_stored_is_as_open_as_it_was()
 }
 
 #[test]
-fn nobody_is_judged_anew_for_a_newcomer() {
+fn adding_a_user_triggers_no_recheck() {
     let mut cluster = Cluster::new();
     let rights = |cluster: &Cluster| cluster.state.permissions_revision();
     let before = rights(&cluster);
@@ -236,7 +236,7 @@ fn nobody_is_judged_anew_for_a_newcomer() {
 }
 
 #[test]
-fn a_repeat_of_a_change_is_known_by_its_number() {
+fn a_repeated_change_is_deduplicated_by_its_id() {
     let mut cluster = Cluster::new();
     let delete = || ManagedChange::DeleteUser { username: "dev".to_owned() };
     assert_eq!(cluster.always(1, ManagedChange::PutUser(user("dev", Role::Client))), ClusterOutcome::Done);
@@ -255,7 +255,7 @@ fn a_repeat_of_a_change_is_known_by_its_number() {
 }
 
 #[test]
-fn every_change_is_recorded_with_who_and_when_and_nothing_secret() {
+fn audit_records_have_actor_and_time_but_no_secrets() {
     let mut cluster = Cluster::new();
     let policy = Policy {
         client_id: Some("x".to_owned()),
@@ -310,7 +310,7 @@ fn every_change_is_recorded_with_who_and_when_and_nothing_secret() {
 }
 
 #[test]
-fn a_note_changes_nothing_but_the_record_and_long_texts_are_cut() {
+fn an_audit_note_changes_only_the_audit_log_and_is_truncated() {
     let mut cluster = Cluster::new();
     let before = cluster.state.clone();
     let long = format!("{}ä", "x".repeat(NOTE_BYTES_MAX - 1));
@@ -325,7 +325,7 @@ fn a_note_changes_nothing_but_the_record_and_long_texts_are_cut() {
 }
 
 #[test]
-fn a_member_is_drained_while_another_one_serves_and_until_it_is_taken_back_or_gone() {
+fn a_drain_needs_another_serving_member_and_lasts_until_undone_or_removal() {
     let mut cluster = Cluster::new();
     let drain = |node, drain| ManagedChange::Drain { node: NodeId(node), drain };
     assert_eq!(cluster.always(1, drain(1, true)), refused(ClusterRefusal::LastMember), "nobody would serve");
@@ -349,7 +349,7 @@ fn a_member_is_drained_while_another_one_serves_and_until_it_is_taken_back_or_go
 }
 
 #[test]
-fn the_record_is_bounded_and_counts_on() {
+fn the_audit_log_is_bounded_and_its_sequence_keeps_increasing() {
     let mut cluster = Cluster::new();
     let most = AUDIT_RECORDS_MAX as u64;
     for request in 0..most + 10 {
@@ -362,7 +362,7 @@ fn the_record_is_bounded_and_counts_on() {
 }
 
 #[test]
-fn what_has_expired_is_forgotten_with_the_next_change_of_any_kind() {
+fn expired_entries_are_removed_by_any_later_change() {
     let mut cluster = Cluster::new();
     cluster.always(1, ManagedChange::PutBlockRule(Box::new(block("short", Some(5_000)))));
     cluster.always(2, ManagedChange::PutBlockRule(Box::new(block("long", None))));
@@ -379,7 +379,7 @@ fn what_has_expired_is_forgotten_with_the_next_change_of_any_kind() {
 }
 
 #[test]
-fn the_last_administrator_stays_one() {
+fn the_last_administrator_cannot_be_removed_or_demoted() {
     let mut cluster = Cluster::new();
     let last = || refused(ClusterRefusal::LastAdmin);
     let root = || "root".to_owned();
@@ -408,7 +408,7 @@ fn tokens_are_added_once() {
 }
 
 #[test]
-fn keys_for_scram_belong_to_one_password_and_go_with_it() {
+fn scram_keys_are_removed_when_their_password_changes() {
     let mut cluster = Cluster::new();
     let keys = ScramKeys { salt: vec![1], iterations: 2, stored_key: [3; 32], server_key: [4; 32] };
     let set = |password_hash: &str| ManagedChange::SetScramKeys {

@@ -103,7 +103,7 @@ fn only_the_broker_publishes_events() {
 }
 
 #[test]
-fn a_connect_without_client_id_takes_a_rule_that_could_allow_it() {
+fn a_connect_without_a_client_id_matches_any_rule_that_could_allow_it() {
     let connect = |name: &str, effect| rule(name, effect, &[Action::Connect], &[]);
     let with_id = |policy: Policy| Policy { client_id: Some("VIN*".to_owned()), ..policy };
     let allow = || connect("allow", Effect::Allow);

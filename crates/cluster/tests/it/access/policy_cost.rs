@@ -69,7 +69,7 @@ fn a_decision_allocates_nothing() {
 /// thousand take no longer to find than one.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "how long it takes is what is asked")]
-fn what_a_thousand_policies_cost() {
+fn decision_cost_with_a_thousand_policies() {
     // What is not optimized is measured for the sake of the test alone.
     const ROUNDS: u32 = if cfg!(debug_assertions) { 20 } else { 20_000 };
     for (shape, compiled) in shapes() {

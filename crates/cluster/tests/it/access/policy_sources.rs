@@ -13,7 +13,7 @@ fn claims(json: &str) -> Result<CredentialRules, String> {
 }
 
 #[test]
-fn the_sources_are_asked_in_order() {
+fn policy_sources_are_evaluated_in_order() {
     let policies = [
         rule("no-own", Effect::Deny, &[Action::Pub], &["own/denied"]),
         rule("home", Effect::Allow, &[Action::Connect, Action::Pub, Action::Sub], &["home/#", "own/+"]),
@@ -144,7 +144,7 @@ fn an_acl_claim_that_cannot_be_used_is_refused_as_a_whole() {
 }
 
 #[test]
-fn variables_stand_for_what_the_request_has() {
+fn variables_expand_to_request_attributes() {
     let certificate = CertificateFields {
         common_name: Some("VIN7".into()),
         organization: Some("acme".into()),
