@@ -212,7 +212,7 @@ const GENERATOR_TEST_ARGUMENTS: [&str; 18] = [
     "tests::reference::",
     "the_page_about_the_program",
     "the_page_about_conformance",
-    "every_metric_that_the_code_counts",
+    "every_metric_is_described",
     "the_generated_code",
     "--quiet",
 ];
@@ -262,7 +262,7 @@ pub(crate) fn cluster(scenario: Option<&str>) -> Vec<Step> {
 
 /// Runs the rolling upgrade scenario, starting from the earlier release's binary at `before`.
 pub(crate) fn upgrade(before: &Path) -> Vec<Step> {
-    let mut steps = cluster(Some("gets_another_program"));
+    let mut steps = cluster(Some("a_rolling_upgrade_loses_nothing"));
     if let Some(run) = steps.last_mut() {
         run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
         run.environment = vec![("ROLLCALL_BIN_BEFORE", before.display().to_string())];
@@ -272,7 +272,7 @@ pub(crate) fn upgrade(before: &Path) -> Vec<Step> {
 
 /// Runs the constant-load scenario for `minutes`, without a timeout.
 pub(crate) fn soak(minutes: u64, rate: u64) -> Vec<Step> {
-    let mut steps = cluster(Some("under_the_same_load_for_long"));
+    let mut steps = cluster(Some("sustained_load_keeps_memory"));
     if let Some(run) = steps.last_mut() {
         run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
         run.timeout = StepTimeout::None;
@@ -284,7 +284,7 @@ pub(crate) fn soak(minutes: u64, rate: u64) -> Vec<Step> {
 
 /// Runs the reconnect storm scenario, without a timeout.
 pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
-    let mut steps = cluster(Some("in_a_storm_with_kills"));
+    let mut steps = cluster(Some("under_churn_and_crashes"));
     if let Some(run) = steps.last_mut() {
         run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
         run.timeout = StepTimeout::None;

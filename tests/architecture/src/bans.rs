@@ -73,13 +73,13 @@ mod tests {
         "allow-unwrap-in-tests = true\ndisallowed-methods = [{ path = \"tokio::spawn\", reason = \"x\" }]";
 
     #[test]
-    fn a_file_that_repeats_the_root_passes_and_may_add() {
+    fn a_clippy_file_may_extend_the_root_configuration() {
         let own = "allow-unwrap-in-tests = true\ndisallowed-methods = [\"tokio::spawn\", \"std::env::var\"]";
         assert_eq!(breaches_of_repetition("c", own, ROOT), Breaches::new());
     }
 
     #[test]
-    fn a_ban_or_a_setting_that_is_not_repeated_is_found() {
+    fn a_missing_root_ban_or_setting_is_reported() {
         let breaches = breaches_of_repetition("c", "allow-unwrap-in-tests = false", ROOT);
         assert_eq!(
             breaches,
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_crate_that_may_read_a_clock_is_found() {
+    fn a_pure_crate_that_allows_clock_reads_is_reported() {
         let all: Vec<String> = FORBIDDEN_TO_RULES.iter().map(|path| format!("\"{path}\"")).collect();
         let complete = format!("disallowed-methods = [{}]", all.join(", "));
         assert_eq!(breaches_of_purity("c", &complete), Breaches::new());

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_held_against_the_file_that_it_names() {
+    fn a_code_block_is_compared_with_the_file_that_it_names() {
         let read = |name: &str| (name == "docs/examples/a.py").then(|| "one\n\ntwo\n".to_owned());
         assert_eq!(blocks(&page("x\n")), [("docs/examples/a.py".to_owned(), Some("x\n".to_owned()))]);
         assert_eq!(breaches("p.md", &page("one\n\ntwo\n"), read), Breaches::new());

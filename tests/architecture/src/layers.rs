@@ -259,37 +259,37 @@ mod tests {
     use DependencyKind::{Always, Tests};
 
     #[test]
-    fn declared_arrows_pass() {
+    fn declared_dependencies_pass() {
         let uses = [("rollcall-types", Always), ("rollcall-presence", Tests), ("sled", Always), ("tokio", Always)];
         assert_eq!(breaches_with(TABLE, "storage", &uses), Breaches::new());
     }
 
     #[test]
-    fn an_undeclared_arrow_fails() {
+    fn an_undeclared_dependency_fails() {
         let breaches = breaches_with(TABLE, "storage", &[("rollcall-session", Always)]);
         assert_eq!(breaches, ["undeclared arrow from `storage` to `session`"]);
     }
 
     #[test]
-    fn an_arrow_for_tests_does_not_allow_the_same_arrow_in_the_crate_itself() {
+    fn a_declared_dev_dependency_does_not_allow_a_normal_dependency() {
         let breaches = breaches_with(TABLE, "storage", &[("rollcall-presence", Always)]);
         assert_eq!(breaches, ["undeclared arrow from `storage` to `presence`"]);
     }
 
     #[test]
-    fn an_upward_arrow_fails() {
+    fn a_dependency_on_a_higher_layer_fails() {
         let breaches = breaches_with(TABLE, "presence", &[("rollcall-storage", Always)]);
         assert_eq!(breaches, ["undeclared upward arrow from `presence` to `storage`"]);
     }
 
     #[test]
-    fn a_same_floor_arrow_fails_even_in_tests() {
+    fn a_dependency_within_a_layer_fails_even_in_tests() {
         let breaches = breaches_with(TABLE, "presence", &[("rollcall-session", Tests)]);
         assert_eq!(breaches, ["undeclared same-floor arrow from `presence` to `session`"]);
     }
 
     #[test]
-    fn declaring_an_upward_or_same_floor_arrow_does_not_make_it_right() {
+    fn a_dependency_on_the_same_or_a_higher_layer_fails_even_if_declared() {
         let upward =
             TABLE.replace("[crates.presence]", "[crates.presence]\nuses_in_tests = [\"storage\", \"session\"]");
         let breaches = breaches_with(&upward, "presence", &[]);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn sealed_libraries_fail_elsewhere_and_patterns_cover_their_family() {
+    fn restricted_libraries_fail_in_other_crates_and_match_by_pattern() {
         assert_eq!(breaches_with(TABLE, "storage", &[("ntex-mqtt", Always)]), Breaches::new());
         assert_eq!(
             breaches_with(TABLE, "session", &[("sled", Tests)]),
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rule_floors_take_only_their_few_libraries() {
+    fn pure_layers_may_use_only_their_allowed_libraries() {
         assert_eq!(breaches_with(TABLE, "presence", &[("serde", Always), ("proptest", Tests)]), Breaches::new());
         assert_eq!(
             breaches_with(TABLE, "types", &[("tokio", Always)]),
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn packages_and_table_must_name_each_other() {
+    fn the_layer_table_lists_exactly_the_workspace_packages() {
         let table = LayerTable::parse(TABLE).unwrap();
         let packages = ["types", "presence", "session", "stranger"].map(|n| package(n, &[]));
         assert_eq!(

@@ -220,7 +220,7 @@ fn count(reason: &str) {
     }
 
     #[test]
-    fn a_silent_metric_and_an_old_page_are_breaches() {
+    fn an_undescribed_metric_and_an_outdated_page_are_reported() {
         let mut found = found();
         assert_eq!(breaches("# Metrics\n", &found).len(), 2);
         found.remove("rollcall_silent_seconds");

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_stands_for_nothing_is_found() {
+    fn a_reference_to_a_missing_file_is_reported() {
         let found = breaches("docs/a.md", "`crates/x/src/y.rs` and `deny.toml`", |name| name == "deny.toml");
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].contains("crates/x/src/y.rs"));

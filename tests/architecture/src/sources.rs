@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_must_come_first_and_say_something() {
+    fn a_file_must_start_with_a_nonempty_header_comment() {
         let good = file("a.rs", "//! Client ids, and the slice each belongs to.\n\nuse x;\n");
         let late = file("b.rs", "use x;\n//! Client ids, and the slice each belongs to.\n");
         let thin = file("c.rs", "//! Types.\n");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_above_the_limit_is_refused_and_the_merely_long_ones_are_listed_with_it() {
+    fn a_file_above_the_line_limit_fails_and_other_long_files_are_listed() {
         let of = |lines: usize| "x\n".repeat(lines);
         let just_right = file("a.rs", &of(LINES_MAX));
         assert_eq!(breaches_of_size(std::slice::from_ref(&just_right)), Breaches::new());

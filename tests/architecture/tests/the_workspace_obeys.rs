@@ -70,7 +70,7 @@ fn every_crate_forbids_unsafe_code() {
 }
 
 #[test]
-fn no_test_stands_where_none_runs() {
+fn no_test_is_in_a_target_that_never_runs_tests() {
     let packages = workspace::packages().unwrap();
     let folders = packages.iter().flat_map(|package| &package.untested);
     let files = folders.flat_map(|folder| workspace::files_under(folder, &["rs"]).unwrap());
@@ -83,12 +83,12 @@ fn no_example_in_a_comment_is_left_uncompiled() {
 }
 
 #[test]
-fn every_file_opens_with_what_it_is_for() {
+fn every_file_starts_with_a_header_comment() {
     assert_none(sources::breaches_of_heads(&sources_under(&["crates", "tests"], &["rs"])));
 }
 
 #[test]
-fn no_code_file_is_longer_than_one_can_hold_in_mind() {
+fn no_source_file_exceeds_the_line_limit() {
     let code: Vec<SourceFile> = sources_under(&["crates", "tests"], &["rs"])
         .into_iter()
         .filter(|file| !file.path.contains("/tests/"))
@@ -116,7 +116,7 @@ fn the_broker_has_no_cycles_root_imports_or_scattered_types() {
 }
 
 #[test]
-fn rule_crates_forbid_what_could_make_replicas_differ() {
+fn pure_crates_ban_nondeterministic_calls() {
     let root_bans = workspace::read(&root().join("clippy.toml")).unwrap();
     let mut breaches = Breaches::new();
     for name in
@@ -172,7 +172,7 @@ fn pages_show_every_example_as_it_is_run() {
 }
 
 #[test]
-fn every_metric_that_the_code_counts_stands_in_its_page_with_a_meaning() {
+fn every_metric_is_described_in_the_metrics_reference() {
     let metrics = metric_names::metrics(&sources_under(&["crates"], &["rs"]));
     assert!(metrics.len() > 60, "the metrics were not found: {:?}", metrics.keys());
     let path = root().join(metric_names::PAGE);

@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_the_promised_names_in_the_promised_order() {
+    fn a_history_line_has_the_documented_fields_in_order() {
         let operation = Operation {
             cell: "c".to_owned(),
             worker: 1,

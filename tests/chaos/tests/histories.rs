@@ -134,12 +134,12 @@ fn assert_rejected(history: &History, checks: &[&str]) {
 }
 
 #[test]
-fn a_right_history_is_accepted() {
+fn a_valid_history_is_accepted() {
     assert_eq!(rejections(&good()), BTreeSet::new());
 }
 
 #[test]
-fn a_stale_read_is_rejected_by_position_and_without() {
+fn a_stale_read_is_rejected_with_and_without_a_log_position() {
     let mut history = good();
     // The claim of b had been seen at index 14.
     history.status("b", "n2", 1_400, false, None, 13);
@@ -147,7 +147,7 @@ fn a_stale_read_is_rejected_by_position_and_without() {
 }
 
 #[test]
-fn a_stale_read_is_rejected_even_where_its_position_lies() {
+fn a_stale_read_with_a_false_log_position_is_rejected() {
     let mut history = good();
     history.status("b", "n2", 1_400, false, Some(7), 19);
     assert_rejected(&history, &["false_while_held", "revived_in_log", "session_revived", "no_order"]);
@@ -187,7 +187,7 @@ fn a_revived_session_is_rejected() {
 }
 
 #[test]
-fn an_index_that_travels_back_in_time_is_rejected() {
+fn a_decreasing_index_is_rejected() {
     let mut history = good();
     // Another client of the same partition, and an answer that is right in itself.
     history.status("never seen", "n2", 1_500, false, None, 9);
@@ -218,7 +218,7 @@ fn false_offline_under_a_held_connection_is_rejected() {
 }
 
 #[test]
-fn a_lasting_ghost_is_rejected() {
+fn a_disconnected_client_that_stays_online_is_rejected() {
     let mut history = good();
     history.connect("c", "n1", 1, 2_000, 2_100);
     history.ended(Op::Drop, "c", "n1", 1, 2_300);
@@ -227,7 +227,7 @@ fn a_lasting_ghost_is_rejected() {
 }
 
 #[test]
-fn a_ghost_of_a_dead_node_is_rejected_while_the_node_is_still_away() {
+fn an_online_client_of_a_dead_node_is_rejected_before_the_node_restarts() {
     let mut history = good();
     history.connect("c", "n2", 1, 2_000, 2_100);
     history.ended(Op::Drop, "c", "n2", 1, 2_300);
@@ -239,7 +239,7 @@ fn a_ghost_of_a_dead_node_is_rejected_while_the_node_is_still_away() {
 }
 
 #[test]
-fn a_ghost_at_rest_is_rejected() {
+fn a_false_online_status_in_the_final_state_is_rejected() {
     let mut history = good();
     history.connect("c", "n1", 1, REST - 400, REST - 300);
     history.ended(Op::Drop, "c", "n1", 1, REST - 200);
@@ -248,7 +248,7 @@ fn a_ghost_at_rest_is_rejected() {
 }
 
 #[test]
-fn an_epoch_that_goes_back_is_rejected() {
+fn a_decreasing_epoch_is_rejected() {
     let mut history = good();
     history.status("a", "n3", 1_500, false, Some(5), 16);
     assert_rejected(&history, &["epoch_goes_back", "epoch_against_log"]);
@@ -271,14 +271,14 @@ fn a_read_of_a_value_that_was_never_written_is_rejected() {
 }
 
 #[test]
-fn nodes_that_disagree_at_rest_are_rejected() {
+fn nodes_that_disagree_on_the_final_state_are_rejected() {
     let mut history = good();
     history.status("a", "n3", REST + 600, false, Some(7), 25);
     assert_rejected(&history, &["nodes_disagree"]);
 }
 
 #[test]
-fn a_node_without_an_answer_at_rest_and_a_cell_without_rest_are_rejected() {
+fn a_missing_final_read_of_one_or_all_nodes_is_rejected() {
     let mut history = good();
     history.add(Op::Status, "a", "n3", REST + 700, None);
     assert_rejected(&history, &["no_answer"]);
@@ -287,7 +287,7 @@ fn a_node_without_an_answer_at_rest_and_a_cell_without_rest_are_rejected() {
 }
 
 #[test]
-fn a_connect_without_an_answer_may_take_effect_or_not_and_later_or_never() {
+fn an_unacknowledged_connect_may_take_effect_late_or_never() {
     for online in [true, false] {
         let mut history = good();
         history.add(Op::Connect, "c", "n1", 2_000, None).connection = Some(1);
@@ -315,7 +315,7 @@ fn a_fence_that_comes_together_with_the_connack_is_accepted() {
 }
 
 #[test]
-fn too_many_operations_on_one_client_id_are_no_verdict() {
+fn too_many_operations_on_one_client_id_are_inconclusive() {
     let mut history = History::default();
     for step in 0..=register::OPERATIONS_PER_KEY_MAX as u64 {
         history.status("a", "n1", step * 20, false, None, 1);
@@ -354,12 +354,12 @@ fn held_against(history: &History, disks: &BTreeMap<String, Disk>) -> Vec<String
 }
 
 #[test]
-fn a_right_history_agrees_with_its_log() {
+fn a_valid_history_matches_its_log() {
     assert_eq!(held_against(&good(), &disks()), [""; 0]);
 }
 
 #[test]
-fn an_answer_that_the_log_denies_is_rejected() {
+fn a_response_that_contradicts_the_log_is_rejected() {
     let mut history = good();
     history.status("a", "n2", 1_350, true, Some(6), 16);
     assert_eq!(held_against(&history, &disks()), ["log_says_otherwise"]);
@@ -415,7 +415,7 @@ fn assert_rejected_only(history: &History, check: &str) {
 }
 
 #[test]
-fn right_messages_are_accepted() {
+fn valid_deliveries_are_accepted() {
     for qos in [1, 2] {
         assert_eq!(rejections(&messages(qos)), BTreeSet::new());
         // Without an answer, it may have been lost.
@@ -446,14 +446,14 @@ fn a_message_from_before_the_subscription_or_for_a_session_that_ended_may_be_mis
 }
 
 #[test]
-fn a_doubled_message_of_qos_2_is_rejected() {
+fn a_duplicate_qos_2_message_is_rejected() {
     let mut history = messages(2);
     history.message(Op::Receive, "l", 2, 2, 3_600, Some(3_600));
     assert_rejected_only(&history, "message_doubled");
 }
 
 #[test]
-fn a_message_that_another_overtook_is_rejected() {
+fn a_reordered_message_is_rejected() {
     for qos in [1, 2] {
         let mut history = messages(qos).without(|line| is_arrival(line, 2));
         history.message(Op::Receive, "l", 2, qos, 3_600, Some(3_600));
@@ -462,7 +462,7 @@ fn a_message_that_another_overtook_is_rejected() {
 }
 
 #[test]
-fn a_message_that_nobody_published_or_not_yet_is_rejected() {
+fn a_delivery_without_an_earlier_publish_is_rejected() {
     let mut history = messages(1);
     history.message(Op::Receive, "l", 5, 1, 3_600, Some(3_600));
     assert_rejected_only(&history, "message_invented");
@@ -509,7 +509,7 @@ fn rejections_with(history: &History, faults: &[Fault]) -> Vec<String> {
 }
 
 #[test]
-fn a_group_that_shares_right_is_accepted() {
+fn valid_shared_subscription_deliveries_are_accepted() {
     for qos in [1, 2] {
         assert_eq!(rejections(&shared(qos)), BTreeSet::new());
         assert_eq!(rejections(&shared(qos).without(|line| is_arrival(line, 3))), BTreeSet::new(), "not acknowledged");
@@ -524,7 +524,7 @@ fn a_group_that_shares_right_is_accepted() {
 }
 
 #[test]
-fn a_message_that_came_to_no_member_is_rejected_also_where_the_chosen_one_left() {
+fn a_lost_shared_message_is_rejected_even_if_the_chosen_member_left() {
     for number in [1, 2, 4] {
         assert_rejected_only(&shared(1).without(|line| is_arrival(line, number)), "shared_message_lost");
     }
@@ -536,7 +536,7 @@ fn a_message_that_came_to_no_member_is_rejected_also_where_the_chosen_one_left()
 }
 
 #[test]
-fn what_a_member_took_along_with_its_node_is_nobodys_loss_and_anything_else_is() {
+fn a_shared_message_may_be_lost_only_with_the_node_of_its_member() {
     let lost = shared(1).without(|line| is_arrival(line, 1));
     assert_eq!(rejections_with(&lost, &struck(3_900, 4_000)), [""; 0]);
     assert_eq!(rejections_with(&lost, &struck(4_100, 4_200)), ["shared_message_lost"], "it had left before");
@@ -547,7 +547,7 @@ fn what_a_member_took_along_with_its_node_is_nobodys_loss_and_anything_else_is()
 }
 
 #[test]
-fn what_was_begun_at_qos_2_with_a_member_that_left_is_for_nobody_else() {
+fn an_in_flight_qos_2_message_must_not_move_to_another_member() {
     for (qos, left_at, is_accepted) in [(2, 3_145, true), (1, 3_145, false), (2, 3_400, false)] {
         let of_member = |line: &Operation| line.key == "m" && matches!(line.op, Op::Receive | Op::Drop);
         let mut history = shared(qos).without(of_member);
@@ -571,7 +571,7 @@ fn a_message_that_two_living_members_got_is_rejected() {
 }
 
 #[test]
-fn a_member_gets_qos_2_once_and_nothing_that_nobody_published() {
+fn a_member_receives_qos_2_once_and_only_published_messages() {
     let mut history = shared(2);
     history.arrives("o", 4, 2, 3_600);
     assert_rejected_only(&history, "message_doubled");
@@ -596,7 +596,7 @@ fn kept(qos: u8) -> History {
 }
 
 #[test]
-fn the_end_of_its_connection_excuses_no_loss_of_a_persistent_session() {
+fn a_persistent_session_must_not_lose_messages_on_disconnect() {
     for qos in [1, 2] {
         assert_eq!(rejections(&kept(qos)), BTreeSet::new());
         assert_rejected_only(&kept(qos).without(|line| is_arrival(line, 4)), "kept_message_lost");
@@ -607,7 +607,7 @@ fn the_end_of_its_connection_excuses_no_loss_of_a_persistent_session() {
 }
 
 #[test]
-fn doubles_and_order_count_over_all_connections_of_a_persistent_session() {
+fn duplicates_and_order_are_checked_across_connections_of_a_session() {
     let late = kept(1).without(|line| is_arrival(line, 2));
     for (mut history, qos, check) in [(kept(2), 2, "message_doubled"), (late, 1, "message_overtaken")] {
         let line = history.message(Op::Receive, "l", 2, qos, 20_150, Some(20_150));
@@ -641,7 +641,7 @@ fn probed(mut history: History) -> History {
 }
 
 #[test]
-fn a_ghost_of_a_faulty_node_is_rejected_while_the_fault_lasts() {
+fn a_false_online_status_on_a_faulty_node_is_rejected_during_the_fault() {
     let latest = 2_200 + BOUNDS.failover_ns + BOUNDS.ghost_ns;
     for (at, rejections) in [(latest, vec![]), (latest + 1, vec!["ghost"])] {
         let mut history = probed(good());

@@ -25,7 +25,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     #[test]
-    fn a_scope_whose_body_fails_does_not_wait_for_ever() {
+    fn a_failing_thread_scope_does_not_hang() {
         let over = AtomicBool::new(false);
         let failed = catch_unwind(|| {
             std::thread::scope(|scope| {

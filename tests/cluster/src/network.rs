@@ -153,7 +153,7 @@ while True: listener.accept()[0].close()";
 
     /// The fault must be a fault, and no more than that: peers are cut, clients are not.
     #[test]
-    fn a_cut_node_is_reached_by_clients_and_not_by_peers_until_it_heals() {
+    fn an_isolated_node_is_reachable_by_clients_but_not_peers_until_healed() {
         let there = tools::namespaces() && tools::program("python3");
         if !tools::available("a cut of the network", "root, `ip netns` and python3", there) {
             return;

@@ -234,7 +234,7 @@ mod tests {
     use rollcall_client::mqtt::{Version, kind};
 
     #[test]
-    fn exactly_the_named_type_is_spoiled() {
+    fn only_the_named_packet_type_is_corrupted() {
         let ping = Packet { first: 0xD0, body: Vec::new() };
         let suback = Packet { first: 0x90, body: vec![0, 1, 0] };
         let mut spoiler = Spoiler::default();

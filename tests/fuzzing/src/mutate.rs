@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn inputs_stay_within_their_length_and_hold_both_examples_and_chance() {
+    fn inputs_respect_the_length_limit_and_mix_examples_with_random_bytes() {
         let pool = [b"example of some length".to_vec(), Vec::new()];
         let mut random = Random::new(3);
         let inputs: Vec<_> = (0..2000).map(|_| next(&pool, 40, &mut random)).collect();

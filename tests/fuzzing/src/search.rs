@@ -137,7 +137,7 @@ mod tests {
     const PLAN: Plan = Plan { seed: 1, effort: Effort::Cases(100_000) };
 
     #[test]
-    fn what_is_wrong_is_found_made_smaller_and_found_again_by_its_seed() {
+    fn a_failing_input_is_found_minimized_and_reproduced_from_its_seed() {
         let examples = [b"some valid bytes that are long enough to be cut".to_vec()];
         let check = |input: &[u8]| match input.windows(2).any(|pair| pair == [0xFF, b's']) {
             true => Err("0xFF before an s".to_owned()),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_is_a_failure_with_its_sentence() {
+    fn a_panic_is_reported_as_a_failure_with_its_message() {
         let failure = search(target(&[vec![7]]), PLAN, |input| {
             assert!(input.first() != Some(&8), "the first byte is 8");
             Ok(0)
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn new_shapes_lead_further_than_chance_alone() {
+    fn feedback_guided_search_gets_further_than_random_search() {
         // Each right byte is a shape of its own; all five at once are out of the reach of chance.
         let check = |input: &[u8]| match input.iter().zip(b"MQTT5").take_while(|(read, wanted)| read == wanted).count()
         {

@@ -8,7 +8,7 @@ use std::time::Duration;
 const DEMO_WITHIN: Duration = Duration::from_secs(120);
 
 #[test]
-fn the_demo_ends_well_and_shows_the_line_to_try() {
+fn the_demo_succeeds_and_prints_a_command_to_try() {
     let folder = tempfile::tempdir().unwrap();
     let output = folder.path().join("output");
     let mut child = Command::new(binary::rollcall())

@@ -218,7 +218,7 @@ fn grown(looks: &[(Duration, Vec<u64>)]) -> Vec<String> {
 }
 
 #[test]
-fn under_the_same_load_for_long_memory_stays_flat_and_nothing_acknowledged_is_lost() {
+fn sustained_load_keeps_memory_flat_and_loses_nothing_acknowledged() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seconds = number(MINUTES_VARIABLE).map_or(SECONDS, |minutes| minutes * 60);
     let cluster =

@@ -7,7 +7,7 @@ const PAGE: &str = "docs/start.md";
 const NEED: &str = "root, network namespaces, unshare, bash and curl";
 
 #[test]
-fn a_newcomer_who_types_what_the_page_says_sees_what_it_shows() {
+fn the_commands_of_the_start_page_print_what_it_shows() {
     if !tools::available("the start page", NEED, guide::can_run(&["curl"])) {
         return;
     }

@@ -168,7 +168,7 @@ fn judge(whose: &str, record: &Record, stream: &[Told]) -> usize {
 }
 
 #[test]
-fn in_a_storm_with_kills_every_watcher_is_told_one_history_that_the_answers_agree_with() {
+fn under_churn_and_crashes_all_watchers_see_one_history_that_matches_queries() {
     let number = |name: &str, usual| std::env::var(name).map_or(usual, |text| text.parse().expect("a number"));
     let clients = u32::try_from(number(CLIENTS_VARIABLE, CLIENTS)).expect("fewer clients");
     let events = number(EVENTS_VARIABLE, EVENTS);

@@ -141,7 +141,7 @@ fn going_back_is_refused(cluster: &mut Cluster, place: usize, before: &Path) {
 }
 
 #[test]
-fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_lost() {
+fn a_rolling_upgrade_loses_nothing_acknowledged() {
     let before: Option<PathBuf> = binary::rollcall_before();
     let mut cluster = Cluster::start(Options { program: before.clone(), ..Options::beside_others() });
     // Nodes of one release alone are what each round begins and ends with. The first keeps a way back.

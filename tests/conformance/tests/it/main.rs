@@ -88,7 +88,7 @@ fn every_statement_holds_and_every_broken_broker_is_noticed() {
 }
 
 #[test]
-fn the_page_about_conformance_is_what_the_table_says() {
+fn the_page_about_conformance_matches_the_statement_table() {
     let path = workspace_root().join(page::PAGE);
     if std::env::var_os("ROLLCALL_TEST_REWRITE").is_some_and(|value| value == "1") {
         std::fs::write(&path, page::rendered()).unwrap();
@@ -102,7 +102,7 @@ fn the_page_about_conformance_is_what_the_table_says() {
 }
 
 #[test]
-fn the_table_has_each_statement_once_and_awaits_only_what_it_has() {
+fn the_table_has_unique_statements_and_no_dangling_references() {
     let rows = statements::all();
     let mut known = BTreeSet::new();
     for row in &rows {
@@ -115,7 +115,7 @@ fn the_table_has_each_statement_once_and_awaits_only_what_it_has() {
 }
 
 #[test]
-fn every_number_of_both_standards_is_in_the_table_and_no_other() {
+fn the_table_lists_exactly_the_statement_ids_of_both_standards() {
     let rows = statements::all();
     for version in [Version::V311, Version::V5] {
         let of_version = rows.iter().filter(|row| row.version == version);

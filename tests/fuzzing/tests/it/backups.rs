@@ -63,13 +63,13 @@ fn check(input: &[u8], whole: &[u8], read: impl Fn(&[u8], usize) -> Reading) -> 
 }
 
 #[test]
-fn fuzzed_backups_are_whole_exactly_where_they_are_what_was_written() {
+fn fuzzed_backups_are_accepted_only_if_unmodified() {
     let whole = written();
     run(target(&examples(&whole)), |input| check(input, &whole, read));
 }
 
 #[test]
-fn a_reader_that_does_not_look_behind_the_end_is_noticed() {
+fn a_reader_that_ignores_trailing_bytes_is_detected() {
     let whole = written();
     let wrong = |input: &[u8], piece| match read(input, piece) {
         (parts, Err(BackupFileError::TrailingData)) => (parts, Ok(())),

@@ -119,7 +119,7 @@ fn target(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 #[test]
-fn fuzzed_policies_decide_together_as_the_first_that_decides_alone() {
+fn fuzzed_policies_are_decided_by_the_first_match() {
     run(target(&examples::rows()), |input| check(input, |policies, request| policies.decide(request)));
 }
 

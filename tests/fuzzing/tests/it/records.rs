@@ -51,12 +51,12 @@ fn kept() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn fuzzed_records_are_the_same_again_or_refused() {
+fn fuzzed_records_round_trip_or_are_rejected() {
     run(records(&kept()), |input| check_records(input, |_| Ok(false)));
 }
 
 #[test]
-fn a_record_that_is_not_the_same_again_is_noticed() {
+fn a_record_that_does_not_round_trip_is_detected() {
     let forgetful: Read = |bytes| match from_bytes::<ClusterOutcome>(bytes) {
         Ok(ClusterOutcome::Refused(_)) => Err("a refusal is forgotten".to_owned()),
         _ => Ok(false),

@@ -46,12 +46,12 @@ fn target(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 #[test]
-fn fuzzed_sessions_keep_to_the_handshakes_whatever_comes() {
+fn fuzzed_sessions_follow_the_qos_handshakes() {
     run(target(&examples()), |input| check(input, Broken::Nothing, &mut BTreeSet::new()));
 }
 
 #[test]
-fn a_session_that_sends_more_than_receive_maximum_or_forgets_is_noticed() {
+fn a_session_that_exceeds_receive_maximum_or_loses_messages_is_detected() {
     let plan = Plan { seed: 1, effort: Effort::Cases(20_000) };
     for (broken, word) in [(Broken::OneMoreUnderWay, "Receive Maximum"), (Broken::Forgets, "expected")] {
         let failure =
@@ -61,7 +61,7 @@ fn a_session_that_sends_more_than_receive_maximum_or_forgets_is_noticed() {
 }
 
 #[test]
-fn the_rows_come_to_the_rare_steps_too() {
+fn generated_sequences_cover_the_rare_steps() {
     let (plan, mut seen) = (Plan { seed: 1, effort: Effort::Cases(20_000) }, BTreeSet::new());
     search(target(&examples()), plan, |input| check(input, Broken::Nothing, &mut seen)).unwrap();
     for rare in [

@@ -78,12 +78,12 @@ fn check(input: &[u8], is_filter: impl Fn(&str) -> bool) -> Result<u64, String> 
 }
 
 #[test]
-fn fuzzed_topics_are_names_and_filters_exactly_where_the_standard_says_so() {
+fn fuzzed_topics_and_filters_are_validated_as_the_standard_requires() {
     run(target(&examples()), |input| check(input, is_filter));
 }
 
 #[test]
-fn a_grammar_that_lets_plus_share_its_level_is_noticed() {
+fn a_grammar_that_allows_plus_inside_a_level_is_detected() {
     let wrong = |text: &str| is_filter(&text.replace("++", "+"));
     let plan = Plan { seed: 1, effort: Effort::Cases(200_000) };
     let failure = search(target(&examples()), plan, |input| check(input, wrong)).unwrap_err();

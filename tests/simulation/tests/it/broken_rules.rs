@@ -69,7 +69,7 @@ fn heartbeats_acknowledged_by_a_deposed_leader_are_found() {
 }
 
 #[test]
-fn a_retry_under_a_new_number_is_found() {
+fn a_retry_with_a_new_sequence_number_is_found() {
     is_found_by(Mutant::RetryUnderNewNumber, &["claims_apply_once"]);
 }
 
@@ -99,12 +99,12 @@ fn a_close_before_the_release_of_a_client_that_has_left_is_found() {
 }
 
 #[test]
-fn a_displaced_connection_that_does_not_hang_up_is_found() {
+fn a_connection_left_open_after_a_takeover_is_found() {
     is_found_by(Mutant::DisplacedStaysOpen, &["one_owner_per_client", "no_false_offline"]);
 }
 
 #[test]
-fn a_displaced_owner_that_is_not_asked_is_found() {
+fn a_takeover_that_does_not_contact_the_previous_owner_is_found() {
     is_found_in(Mutant::FormerOwnerNotChecked, &["no_false_offline"], |plan| {
         only(Fault::CutNode)(plan);
         plan.lease_ms = 5000;
@@ -132,7 +132,7 @@ fn wills_that_are_never_fired_are_found() {
 }
 
 #[test]
-fn a_feed_that_skips_without_a_word_is_found() {
+fn a_feed_that_silently_skips_entries_is_found() {
     is_found_by(Mutant::FeedSkipsOnRetry, &["events_follow_the_log"]);
 }
 

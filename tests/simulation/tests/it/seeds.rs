@@ -54,7 +54,7 @@ fn no_query_waits_for_an_election_while_five_nodes_are_restarted_in_turn() {
 }
 
 #[test]
-fn inbox_groups_are_founded_when_the_last_node_is_upgraded() {
+fn inbox_groups_are_created_when_the_last_node_is_upgraded() {
     let outcome = upgrade(Plan { nodes: 3, ..Plan::new(0) });
     assert!(outcome.failure.is_none() && outcome.figures.messages > 20, "{}", outcome.report());
 }

@@ -145,7 +145,7 @@ fn unanswered(cluster: &Cluster, cause: &str) -> f64 {
 }
 
 #[test]
-fn ten_thousand_connections_that_never_become_clients_keep_nobody_out() {
+fn ten_thousand_unauthenticated_connections_do_not_block_clients() {
     let sockets = SILENT + SLOW + GARBAGE + HALF_REQUESTS;
     assert!(open_files::raised() >= sockets + OTHER_FILES, "this needs so many open files: {}", sockets + OTHER_FILES);
     let options = Options {

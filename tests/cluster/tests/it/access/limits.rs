@@ -50,7 +50,7 @@ fn until_connected(cluster: &Cluster, place: usize, client_id: &str) -> Connecti
 }
 
 #[test]
-fn the_instance_has_so_many_connections_and_subscriptions_wherever_they_are_and_no_more() {
+fn connection_and_subscription_limits_apply_across_the_cluster() {
     let limits = &[("connections", 7), ("subscriptions", 9)];
     let mut cluster = Cluster::start(Options { limits, ..Options::beside_others() });
     // Nearly all at one node.
@@ -85,7 +85,7 @@ fn the_instance_has_so_many_connections_and_subscriptions_wherever_they_are_and_
 }
 
 #[test]
-fn the_instances_rates_refuse_what_comes_too_soon() {
+fn cluster_rate_limits_reject_excess_requests() {
     let limits = &[("connects_per_second", 3), ("subscribes_per_second", 3)];
     let cluster = Cluster::start(Options { limits, ..Options::beside_others() });
     for (version, connect_code, subscribe_code) in [(Version::V5, 0x9F, 0x97), (Version::V311, 3, 0x80)] {
@@ -111,7 +111,7 @@ fn of_connects(cluster: &Cluster, place: usize, name: &str) -> Result<f64, Strin
 /// How many are let in depends on a busy machine, too: what comes in bursts is refused. So the node says what it may let in,
 /// and what it is asked for.
 #[test]
-fn a_rate_of_connects_follows_the_demand_from_node_to_node() {
+fn the_connect_rate_quota_follows_demand_across_nodes() {
     let limits = &[("connects_per_second", CONNECTS)];
     let cluster = Cluster::start(Options { limits, ..Options::beside_others() });
     for place in [0, 2, 1] {

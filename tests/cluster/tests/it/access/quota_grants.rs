@@ -89,7 +89,7 @@ fn settled(what: &str, within: Duration, log: &Log) {
 }
 
 #[test]
-fn the_quota_follows_the_demand_over_moves_a_death_and_a_cut_and_is_never_exceeded() {
+fn the_quota_follows_demand_and_holds_through_a_crash_and_a_network_partition() {
     if !has_namespaces("the quota follows the demand") {
         return;
     }

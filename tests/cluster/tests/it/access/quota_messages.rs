@@ -66,7 +66,7 @@ fn dropped(cluster: &Cluster) -> f64 {
 }
 
 #[test]
-fn no_second_has_more_messages_than_the_limit_and_each_version_hears_of_it_in_its_way() {
+fn the_message_rate_limit_is_enforced_and_signalled_per_mqtt_version() {
     let cluster =
         Cluster::start(Options { messages_per_second: LIMIT, ..Options::alone("measures rates against the quota") });
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();

@@ -35,7 +35,7 @@ fn publish(connection: &mut Connection, last: &mut u16, lasts: Duration) -> u32 
 }
 
 #[test]
-fn an_mqtt_3_publisher_over_quota_reaches_what_the_instance_may_and_is_counted_once() {
+fn a_throttled_mqtt_3_publisher_reaches_the_cluster_quota_and_is_counted_once() {
     // Alone, because it measures a rate.
     let cluster =
         Cluster::start(Options { messages_per_second: LIMIT, ..Options::alone("measures rates against the quota") });

@@ -163,7 +163,7 @@ fn everything_works(cluster: &Cluster, near: usize, far: usize, round: usize) {
 }
 
 #[test]
-fn two_nodes_that_do_not_reach_each_other_go_on_over_the_third_and_by_their_own_link_once_it_heals() {
+fn two_disconnected_nodes_relay_through_the_third_until_their_link_heals() {
     if !has_namespaces("two nodes that do not reach each other") {
         return;
     }
@@ -220,7 +220,7 @@ fn two_nodes_that_do_not_reach_each_other_go_on_over_the_third_and_by_their_own_
 }
 
 #[test]
-fn nothing_is_acknowledged_that_the_other_side_cannot_have_once_the_common_node_is_dead_too() {
+fn undeliverable_messages_are_not_acknowledged_after_the_relay_node_dies() {
     if !has_namespaces("a cut pair whose common node dies") {
         return;
     }

@@ -118,7 +118,7 @@ fn a_node_whose_disk_is_full_or_has_failed_stops_serving_and_the_others_go_on() 
 }
 
 #[test]
-fn a_short_hang_of_a_disk_disconnects_nobody_and_a_long_one_stops_the_node_until_it_ends() {
+fn a_short_disk_stall_disconnects_no_client_and_a_long_one_suspends_the_node() {
     if !has_disks("a node whose disk hangs") {
         return;
     }

@@ -92,7 +92,7 @@ fn each_node_in_turn_is_killed_and_comes_back() {
 
 /// With the quorum gone, every query ends in 503 within its deadline; with it back, in an answer.
 #[test]
-fn the_last_of_three_answers_503_and_heals_when_one_other_returns() {
+fn the_last_of_three_nodes_returns_503_until_a_second_one_restarts() {
     let mut cluster = Cluster::beside_others();
     let _device = cluster.connect(0, "VIN0000001");
     for place in [1, 2] {

@@ -44,7 +44,7 @@ fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound_and_a_will_
 
 /// An owner that stood still past its fence wakes up: its clients get nothing but the close.
 #[test]
-fn a_paused_owner_that_wakes_past_its_fence_only_closes() {
+fn a_paused_node_that_resumes_after_its_fence_only_closes_connections() {
     let mut cluster = Cluster::alone("measures times against the lease");
     for owner in [(cluster.leader() + 1) % 3, cluster.leader()] {
         let others = cluster.others(owner);
@@ -129,7 +129,7 @@ fn a_pause_shorter_than_the_lease_disturbs_nobody(cluster: &Cluster) {
 }
 
 #[test]
-fn a_node_that_stands_still_within_its_lease_holds_nobody_up() {
+fn a_node_paused_within_its_lease_blocks_no_client() {
     let cluster = Cluster::alone("measures times against the lease");
     a_pause_shorter_than_the_lease_disturbs_nobody(&cluster);
     a_client_of_a_hanging_node_connects_elsewhere_before_the_fence(&cluster);

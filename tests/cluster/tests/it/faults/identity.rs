@@ -25,7 +25,7 @@ fn is_refused(cluster: &mut Cluster, place: usize, why: &str) {
 }
 
 #[test]
-fn a_copy_of_a_living_nodes_directory_takes_no_part_and_the_nodes_clients_notice_nothing() {
+fn a_node_with_a_copied_data_directory_is_rejected_without_affecting_clients() {
     let mut cluster = Cluster::beside_others();
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].ended(REFUSED_WITHIN).success());
@@ -42,7 +42,7 @@ fn a_copy_of_a_living_nodes_directory_takes_no_part_and_the_nodes_clients_notice
 }
 
 #[test]
-fn a_disk_that_was_put_back_is_refused_and_an_empty_one_joins_again() {
+fn a_rolled_back_disk_is_rejected_and_an_empty_one_rejoins() {
     let mut cluster = Cluster::beside_others();
     let (now, before) = (cluster.data_dir(2), cluster.data_dir(2).with_file_name("before"));
     cluster.nodes[2].terminate();
@@ -122,7 +122,7 @@ fn a_member_without_its_disk_and_its_seeds_never_serves_as_a_second_cluster() {
 }
 
 #[test]
-fn nodes_that_were_thought_lost_serve_nobody_once_their_cluster_is_made_anew() {
+fn old_nodes_serve_no_clients_after_their_cluster_is_recreated() {
     let mut cluster = Cluster::beside_others();
     let backup = cluster.data_dir(2).with_file_name("backup");
     let backup = backup.to_str().unwrap();
@@ -148,7 +148,7 @@ fn nodes_that_were_thought_lost_serve_nobody_once_their_cluster_is_made_anew() {
 }
 
 #[test]
-fn a_member_that_was_removed_before_it_heard_of_it_ends_when_it_comes_back() {
+fn a_member_removed_while_down_exits_on_restart() {
     let mut cluster = Cluster::beside_others();
     let fourth = cluster.add_node("n4");
     cluster.wait_node_ready(fourth);
@@ -177,7 +177,7 @@ fn lease_ms(cluster: &Cluster, place: usize) -> Result<u64, String> {
 }
 
 #[test]
-fn a_changed_lease_comes_into_force_once_every_file_says_so() {
+fn a_new_lease_duration_applies_once_all_nodes_configure_it() {
     let mut cluster = Cluster::beside_others();
     for place in 0..3 {
         for node in 0..3 {

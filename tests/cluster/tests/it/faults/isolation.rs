@@ -87,7 +87,7 @@ fn a_node_cut_off_from_the_others_answers_503_closes_its_clients_and_heals_by_it
 
 /// A client whose claim others have ended is offline once its own node has hung up, not before.
 #[test]
-fn a_client_that_is_kicked_or_displaced_while_its_node_is_cut_off_is_not_called_offline_while_it_is_served() {
+fn a_kicked_or_taken_over_client_is_not_reported_offline_while_an_isolated_node_serves_it() {
     if !has_namespaces("a client of a node that is cut off is kicked") {
         return;
     }

@@ -8,7 +8,7 @@ const CYCLES: usize = 4;
 
 /// Nobody knows how long all were down. The third node stays away, so that nothing but time ends its claims.
 #[test]
-fn after_a_restart_of_all_nodes_no_client_from_before_is_called_online() {
+fn no_earlier_client_is_reported_online_after_a_full_restart() {
     let mut cluster = Cluster::start(Options::alone("restarts all nodes within a lease"));
     let _held = cluster.connect(2, "before");
     cluster.nodes.iter_mut().for_each(|node| {

@@ -43,7 +43,7 @@ fn read_all_the_time(
 
 /// The leader stands still with reads under way; another is elected and acknowledges a write; then the old one goes on.
 #[test]
-fn a_read_is_never_answered_by_a_leader_that_stood_still() {
+fn a_paused_leader_never_serves_a_stale_read() {
     let mut cluster = Cluster::beside_others();
     for round in 0..2 {
         // Whoever stood still for longer than its lease serves again in a moment.
@@ -174,7 +174,7 @@ fn power_loss_of_one_node_and_silence_of_another_lose_nothing() {
 
 /// A node restarts again and again while it is asked: what it says never goes back.
 #[test]
-fn answers_never_go_back_over_restarts() {
+fn reads_are_monotonic_across_restarts() {
     let mut cluster = Cluster::beside_others();
     let mut last: Option<Answer> = None;
     for round in 0..2 {
@@ -198,7 +198,7 @@ fn answers_never_go_back_over_restarts() {
 
 /// Nobody reads the log: the node says that it is not well, and goes on answering.
 #[test]
-fn a_log_that_nobody_reads_stops_no_answer() {
+fn blocked_log_output_does_not_block_queries() {
     let mut cluster = Cluster::beside_others();
     cluster.nodes[2].terminate();
     cluster.nodes[2].ended(SOON * 3);
@@ -223,7 +223,7 @@ fn a_log_that_nobody_reads_stops_no_answer() {
 
 /// The same client id on both sides of a cut that heals within the lease: one connection stays, the other is told.
 #[test]
-fn of_two_connections_across_a_cut_exactly_one_stays() {
+fn exactly_one_of_two_connections_survives_a_network_partition() {
     if !has_namespaces("of two connections across a cut exactly one stays") {
         return;
     }

@@ -147,7 +147,7 @@ fn has_finding(report: &Value, file: &str, line: usize) -> bool {
 }
 
 #[test]
-fn a_mosquitto_moves_with_one_command_and_both_brokers_agree() {
+fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     let has_mosquitto = tools::program("mosquitto") && tools::program("mosquitto_passwd");
     if !tools::available("importing a Mosquitto", "the package mosquitto", has_mosquitto) {
         return;

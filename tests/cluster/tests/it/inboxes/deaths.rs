@@ -64,7 +64,7 @@ fn when_the_node_never_comes_back(cluster: &mut Cluster) {
 }
 
 #[test]
-fn ten_acknowledged_messages_outlive_the_node_that_took_them() {
+fn acknowledged_messages_survive_a_crash_of_the_receiving_node() {
     let mut cluster = Cluster::beside_others();
     through_a_drain(&mut cluster);
     through_a_stop(&mut cluster);

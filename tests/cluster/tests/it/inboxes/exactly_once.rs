@@ -102,7 +102,7 @@ impl Receiver {
 }
 
 #[test]
-fn a_death_between_pubrec_and_pubcomp_neither_loses_nor_doubles_on_either_side() {
+fn a_crash_between_pubrec_and_pubcomp_causes_no_loss_or_duplicate() {
     let mut cluster = Cluster::beside_others();
     let versions = [Version::V311, Version::V5];
     let receivers = versions.map(|version| Receiver::begin(&cluster, version));
@@ -113,7 +113,7 @@ fn a_death_between_pubrec_and_pubcomp_neither_loses_nor_doubles_on_either_side()
 }
 
 #[test]
-fn a_node_that_stops_finishes_the_handshakes_of_a_publisher_and_leaves_new_ones_to_the_next() {
+fn a_stopping_node_completes_in_flight_qos_2_handshakes_and_starts_no_new_ones() {
     let cluster = Cluster::beside_others();
     let mut sender = Sender::begin(&cluster, Version::V5);
     assert_eq!(next_packet(&mut sender.connection).kind(), kind::PUBCOMP);

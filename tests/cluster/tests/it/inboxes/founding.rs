@@ -18,7 +18,7 @@ fn give_up_the_way_back(cluster: &mut Cluster, place: usize) {
 }
 
 #[test]
-fn a_session_from_before_the_founding_takes_its_queue_into_its_inbox() {
+fn an_in_memory_session_keeps_its_queue_when_inbox_groups_are_created() {
     let mut cluster = Cluster::start(Options::keeping_way_back());
     give_up_the_way_back(&mut cluster, 0);
     give_up_the_way_back(&mut cluster, 1);

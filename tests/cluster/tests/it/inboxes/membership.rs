@@ -24,7 +24,7 @@ fn order(cluster: &Cluster, verb: &[&str]) {
 }
 
 #[test]
-fn queued_messages_stay_while_the_cluster_grows_to_five_and_all_its_founders_go() {
+fn queued_messages_survive_scaling_to_five_nodes_and_removing_the_initial_ones() {
     let mut cluster = Cluster::beside_others();
     let mut sleepers = Fleet::away_from(&cluster, 0, "sleepers");
     sleepers.queue(&cluster, 0, 1, 50);

@@ -84,7 +84,7 @@ fn bridge(cluster: &Cluster, port: u16, folder: &Path) -> Process {
 }
 
 #[test]
-fn paho_mqtt_js_and_a_mosquitto_bridge_lose_and_double_nothing_in_a_rolling_restart() {
+fn paho_mqtt_js_and_a_mosquitto_bridge_see_no_loss_or_duplicate_in_a_rolling_restart() {
     let found = tools::python_with_paho().zip(tools::mqtt_js()).filter(|_| tools::program("mosquitto"));
     let need = "Python with paho-mqtt, MQTT.js in target/interop-node, and the package mosquitto";
     if !tools::available("other clients in a rolling restart", need, found.is_some()) {

@@ -103,7 +103,7 @@ fn retained_messages_are_owed_from_the_suback_on(cluster: &mut Cluster) {
 }
 
 #[test]
-fn an_inbox_has_a_limit_an_end_and_the_retained_messages() {
+fn an_inbox_enforces_its_limit_expires_and_receives_retained_messages() {
     let mut cluster = cluster();
     a_full_inbox_keeps_its_oldest_messages_counts_the_rest_and_goes_on(&cluster);
     a_session_that_is_away_is_seen_and_ended_from_any_node(&cluster);
@@ -111,7 +111,7 @@ fn an_inbox_has_a_limit_an_end_and_the_retained_messages() {
 }
 
 #[test]
-fn persistent_members_share_the_work_and_take_over_what_one_leaves() {
+fn persistent_group_members_share_messages_and_take_over_those_of_a_leaving_member() {
     const GROUP: &str = "$share/g/jobs";
     let mut cluster = cluster();
     let workers = ALL.map(|place| persistent(Version::V5, &format!("worker-{place}")));

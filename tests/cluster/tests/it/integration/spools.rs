@@ -101,7 +101,7 @@ fn drain(cluster: &Cluster, target: &HttpTarget, count: usize) {
 }
 
 #[test]
-fn a_backlog_outlives_every_disk_is_repaired_and_frees_its_space() {
+fn a_backlog_survives_replacing_every_disk_is_repaired_and_frees_its_space() {
     let (mut cluster, target) = (start(Options::alone("saturates the disk with a backlog")), http_target());
     let count = fill(&cluster, &target);
     for place in 0..3 {

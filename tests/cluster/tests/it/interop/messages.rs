@@ -271,7 +271,7 @@ fn messages_of_rumqttc_keep_their_qos_retained_ones_and_wills_included(cluster: 
 }
 
 #[test]
-fn clients_that_others_wrote_exchange_messages_across_nodes() {
+fn third_party_clients_exchange_messages_across_nodes() {
     let cluster = Cluster::beside_others();
     messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included(&cluster);
     messages_of_paho_for_python_keep_their_qos_retained_ones_and_wills_included(&cluster);

@@ -73,7 +73,7 @@ fn a_session_ends_when_its_time_is_over_and_its_will_with_it(cluster: &Cluster) 
 }
 
 #[test]
-fn wills_and_sessions_wait_as_long_as_they_were_told() {
+fn will_delay_and_session_expiry_intervals_are_honoured() {
     let cluster = Cluster::beside_others();
     a_will_that_waits_is_cancelled_by_a_return_to_any_node(&cluster);
     a_session_ends_when_its_time_is_over_and_its_will_with_it(&cluster);

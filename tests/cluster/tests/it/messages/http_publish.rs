@@ -181,7 +181,7 @@ fn what_a_client_may_not_publish_nobody_may_over_http(cluster: &Cluster) {
 
 /// The last subscribes to everything, and others expect that nobody does.
 #[test]
-fn messages_over_http_reach_whom_those_over_mqtt_reach() {
+fn http_and_mqtt_publishes_reach_the_same_subscribers() {
     let cluster = Cluster::beside_others();
     a_message_reaches_subscribers_of_every_qos_on_every_node_once(&cluster);
     a_subscriber_sees_every_property_of_mqtt_5(&cluster);

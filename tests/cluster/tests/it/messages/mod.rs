@@ -177,7 +177,7 @@ fn assert_stream(who: &str, heard: &Heard, subscribed: u8, expected: impl Fn(&[u
 }
 
 #[test]
-fn through_all_pairs_of_qos_none_is_lost_doubled_or_overtaken_while_a_node_is_killed() {
+fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
     let numbers = std::env::var(NUMBERS_VARIABLE).map_or(NUMBERS, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start(Options { messages_per_second: 0, ..Options::beside_others() });
     let (run, nodes) = (Run::default(), [1, 2]);

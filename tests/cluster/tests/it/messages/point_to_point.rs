@@ -10,7 +10,7 @@ const NO_MATCHING_SUBSCRIBERS: u8 = 0x10;
 const NOT_AUTHORIZED: u8 = 0x87;
 
 #[test]
-fn a_message_for_one_client_finds_it_on_any_node_without_a_subscription() {
+fn a_point_to_point_message_reaches_its_client_on_any_node_without_a_subscription() {
     let cluster = Cluster::beside_others();
     let mut sender = cluster.connect(0, "sender");
     for place in 0..3 {

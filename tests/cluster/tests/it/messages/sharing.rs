@@ -158,7 +158,7 @@ fn a_group_over_all_nodes_gets_each_message_once_in_the_cluster(cluster: &Cluste
 
 /// The node that dies takes nothing in the time before, so that everything it was chosen for has to go to another.
 #[test]
-fn what_a_dead_node_was_chosen_for_goes_to_members_on_others() {
+fn shared_messages_for_a_dead_node_are_rerouted_to_other_members() {
     let mut cluster = Cluster::beside_others();
     let victim = (cluster.leader() + 1) % 3;
     let living = cluster.others(victim);
@@ -200,7 +200,7 @@ fn what_a_dead_node_was_chosen_for_goes_to_members_on_others() {
 
 /// A member that leaves for good: what it had not acknowledged goes to a member on another node.
 #[test]
-fn what_a_member_leaves_goes_to_members_on_other_nodes() {
+fn messages_of_a_leaving_member_are_redelivered_on_other_nodes() {
     let cluster = Cluster::beside_others();
     let mut gone = member(&cluster, 0);
     let mut publisher = cluster.connect(2, "publisher");
@@ -218,7 +218,7 @@ fn what_a_member_leaves_goes_to_members_on_other_nodes() {
 
 /// While a member somewhere has a connection, nothing waits for one that is away.
 #[test]
-fn members_with_a_connection_come_first_wherever_they_are() {
+fn connected_members_are_preferred_on_any_node() {
     let cluster = Cluster::beside_others();
     let connect = Connect { clean: false, ..user_connect(Version::V311, "away") };
     let mut away = cluster.connect_as(0, &connect);
@@ -277,7 +277,7 @@ fn given(strategy: &'static str) -> Vec<Vec<usize>> {
 
 /// In order, too: one member gets all of a publisher, whichever node it publishes on.
 #[test]
-fn by_the_hash_of_the_client_one_member_gets_all_of_a_publisher() {
+fn the_client_hash_strategy_sends_all_messages_of_a_publisher_to_one_member() {
     let given = given("hash_of_client");
     assert!(given.iter().all(|counts| counts.iter().filter(|count| **count == 40).count() == 1), "{given:?}");
     let busy = (0..4).filter(|member| given.iter().any(|counts| counts[*member] > 0)).count();
@@ -285,7 +285,7 @@ fn by_the_hash_of_the_client_one_member_gets_all_of_a_publisher() {
 }
 
 #[test]
-fn by_chance_every_member_gets_some_of_the_messages() {
+fn the_random_strategy_sends_messages_to_every_member() {
     let given = given("random");
     let all: Vec<usize> = (0..4).map(|member| given.iter().map(|counts| counts[member]).sum()).collect();
     assert!(all.iter().all(|count| (60..=180).contains(count)), "{all:?}");
@@ -293,7 +293,7 @@ fn by_chance_every_member_gets_some_of_the_messages() {
 }
 
 #[test]
-fn messages_go_to_the_nodes_that_want_them() {
+fn messages_are_routed_to_nodes_with_matching_subscriptions() {
     let cluster = Cluster::beside_others();
     what_nobody_wants_there_does_not_cross(&cluster);
     whatever_is_published_after_the_suback_arrives_from_any_node(&cluster);

@@ -82,7 +82,7 @@ fn full(count: usize) -> Counters {
 }
 
 #[test]
-fn a_message_is_owed_only_if_it_was_sent_after_suback_and_acknowledged_before_unsubscribe() {
+fn delivery_is_required_only_between_suback_and_unsubscribe() {
     let mut script = Script::with(&[]);
     script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: None });
     let early = script.send(Message { qos: 1, ..Message::default() });
@@ -107,7 +107,7 @@ fn a_message_may_follow_unsuback_only_if_it_was_sent_before() {
 }
 
 #[test]
-fn a_change_of_qos_excuses_no_loss_while_the_connection_lasts() {
+fn a_qos_change_permits_no_loss_while_connected() {
     for (reconnects, verdict) in [(false, vec![(Rule::Lost, 1)]), (true, vec![])] {
         let mut script = Script::with(&[(READER, "t", 0)]);
         script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: None });
@@ -122,7 +122,7 @@ fn a_change_of_qos_excuses_no_loss_while_the_connection_lasts() {
 }
 
 #[test]
-fn a_full_queue_excuses_only_counted_drops_beyond_its_limit() {
+fn a_full_queue_permits_only_counted_drops_beyond_its_limit() {
     let verdict = |queue_full, received, counters| {
         let mut script = Script::new(queue_full, &[(READER, "t", 1)]);
         script.0.apply(Event::Leaving(READER));
@@ -245,7 +245,7 @@ fn while_a_condition_changes_only_messages_that_pass_exactly_one_are_optional() 
 }
 
 #[test]
-fn unwanted_messages_do_not_excuse_a_drop_from_a_full_queue() {
+fn filtered_messages_do_not_justify_a_drop_from_a_full_queue() {
     let mut script = Script::with(&[]);
     script.subscribe_where(READER, "t", 1, Some(Hot));
     script.0.apply(Event::Leaving(READER));

@@ -135,7 +135,7 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
 }
 
 #[test]
-fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
+fn a_new_cluster_restores_a_backup_taken_under_load() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.backup");
     let epochs = backed_up(&file);

@@ -10,7 +10,7 @@ fn inspect(cluster: &Cluster, more: &[&str]) -> Output {
 }
 
 #[test]
-fn the_disk_of_a_stopped_node_tells_who_connected_and_left() {
+fn inspect_lists_connects_and_disconnects_from_the_disk_of_a_stopped_node() {
     let mut cluster = Cluster::start(Options { nodes: 1, ..Options::beside_others() });
     drop(cluster.connect(0, "device"));
     let online = cluster.connect(0, "other");

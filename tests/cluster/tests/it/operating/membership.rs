@@ -32,7 +32,7 @@ fn settled(cluster: &Cluster, places: &[usize], each: &[usize]) {
 }
 
 #[test]
-fn two_nodes_join_and_take_their_share_while_clients_come_and_go() {
+fn two_nodes_join_and_receive_replicas_during_client_churn() {
     let mut cluster = cluster();
     let kept: Vec<_> = (0..12).map(|number| cluster.connect(number % 3, &format!("kept-{number}"))).collect();
     for name in ["n4", "n5"] {
@@ -102,7 +102,7 @@ fn a_node_that_lost_its_disk_comes_back_under_its_name() {
 }
 
 #[test]
-fn nodes_leave_when_told_and_the_cluster_shrinks_while_it_serves() {
+fn nodes_leave_on_request_while_the_cluster_keeps_serving() {
     let mut cluster = cluster();
     let fourth = cluster.add_node("n4");
     cluster.wait_node_ready(fourth);

@@ -126,7 +126,7 @@ fn leases_and_fences_are_told(cluster: &mut Cluster) {
 
 /// The first counts all connections since the start, and the last kills a node.
 #[test]
-fn metrics_tell_what_happened() {
+fn metrics_reflect_cluster_activity() {
     let mut cluster = Cluster::beside_others();
     connections_are_told_by_how_they_came_and_went(&cluster);
     questions_messages_and_what_is_stored_for_them_are_counted(&cluster);

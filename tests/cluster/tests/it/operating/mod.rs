@@ -146,7 +146,7 @@ fn is_ready(cluster: &Cluster, place: usize) -> bool {
 }
 
 #[test]
-fn a_drained_node_sends_its_clients_away_leads_nothing_and_answers_until_it_is_taken_back() {
+fn a_drained_node_has_no_clients_or_leaders_and_serves_queries_until_undrained() {
     // Without a lease it has no part of a quota.
     let cluster = Cluster::start(Options { messages_per_second: 0, ..Options::beside_others() });
     let drained = cluster.leader();

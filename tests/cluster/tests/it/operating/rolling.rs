@@ -27,7 +27,7 @@ fn longest_silence(cluster: &Cluster, asked: &[usize], id: &str, stop: &AtomicBo
 /// One node after the other is stopped as planned and started again: nothing is lost, and questions to the others are
 /// interrupted for less than a second each time.
 #[test]
-fn a_rolling_restart_loses_nothing_and_hardly_interrupts() {
+fn a_rolling_restart_loses_nothing_and_pauses_service_only_briefly() {
     let mut cluster = Cluster::alone("measures interruptions");
     for place in 0..3 {
         let others = cluster.others(place);

@@ -103,7 +103,7 @@ fn sessions_are_seen_and_changed_while_their_last_node_is_dead() {
 }
 
 #[test]
-fn policies_and_the_limit_of_subscriptions_reach_sessions_that_are_away() {
+fn policies_and_the_subscription_limit_apply_to_offline_sessions() {
     let cluster = Cluster::start(Options { limits: &[("subscriptions", 60)], ..Options::beside_others() });
     let put = |path: &str, body: Value| assert!(call(&cluster, (0, ADMIN), "PUT", path, &body).status < 300, "{path}");
     put("users/temp", json!({"role": "client", "password": "a password"}));
@@ -134,7 +134,7 @@ fn policies_and_the_limit_of_subscriptions_reach_sessions_that_are_away() {
 }
 
 #[test]
-fn a_backup_holds_a_message_once_for_its_sessions_and_a_repeated_restore_doubles_none() {
+fn a_backup_stores_each_message_once_and_a_repeated_restore_adds_no_duplicates() {
     const LARGE: usize = 200_000;
     // With one replica, the node that is asked has only one of the three inbox groups.
     let options = || Options { replicas: 1, ..Options::beside_others() };

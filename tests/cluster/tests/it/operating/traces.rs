@@ -92,7 +92,7 @@ impl Collector {
 }
 
 #[test]
-fn a_connect_and_a_question_are_each_one_trace_over_all_nodes_that_had_a_part_in_them() {
+fn a_connect_and_a_query_each_form_one_trace_across_nodes() {
     let collector = Collector::default();
     let endpoint = collector.start();
     let more = format!("[telemetry]\notlp_endpoint = \"http://{endpoint}\"\ntrace_one_in = 1\n");

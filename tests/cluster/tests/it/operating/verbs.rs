@@ -173,7 +173,7 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
 }
 
 #[test]
-fn nodes_are_drained_and_taken_back_and_tell_what_they_are_told_to() {
+fn commands_drain_and_undrain_nodes_and_set_the_log_level() {
     let cluster = Cluster::start(Options {
         messages_per_second: 0,
         more: "[telemetry]\nlog_format = \"json\"\n".to_owned(),
@@ -222,7 +222,7 @@ fn nodes_are_drained_and_taken_back_and_tell_what_they_are_told_to() {
 }
 
 #[test]
-fn all_come_back_after_a_storm_and_no_answer_is_wrong() {
+fn all_clients_reconnect_after_a_storm_and_every_status_is_correct() {
     let cluster = Cluster::beside_others();
     let user = Operator { cluster: &cluster, place: 0, account: USER };
     let targets: Vec<String> = cluster.nodes.iter().map(|node| node.addresses.mqtt.to_string()).collect();
@@ -243,7 +243,7 @@ fn all_come_back_after_a_storm_and_no_answer_is_wrong() {
 }
 
 #[test]
-fn verbs_show_and_change_clients_accounts_and_policies() {
+fn commands_show_and_change_clients_users_and_policies() {
     let cluster = Cluster::beside_others();
     clients_are_listed_by_what_is_wanted_of_them_and_kicked(&cluster);
     accounts_and_policies_are_changed_and_moved(&cluster);

@@ -94,7 +94,7 @@ fn what_is_no_connect_gets_no_connection(cluster: &Cluster) {
 
 /// A TCP connection that never sends CONNECT is closed in time.
 #[test]
-fn a_connection_that_says_nothing_is_closed_after_the_connect_timeout() {
+fn a_silent_connection_is_closed_after_the_connect_timeout() {
     let cluster = Cluster::start(Options { nodes: 1, connect_timeout_ms: 1_500, ..Options::beside_others() });
     let began = Instant::now();
     let mut silent = Connection::open(cluster.nodes[0].addresses.mqtt, Version::V311).unwrap();
@@ -141,7 +141,7 @@ fn a_client_that_hangs_up_during_its_connect_does_not_stay_online(cluster: &Clus
 }
 
 #[test]
-fn clients_are_online_from_their_connack_to_their_end() {
+fn clients_are_online_from_connack_to_disconnect() {
     let cluster = Cluster::beside_others();
     a_clean_disconnect_and_a_lost_connection_turn_the_client_offline_everywhere(&cluster);
     a_will_is_published_once_when_the_connection_is_lost_and_not_after_a_clean_disconnect(&cluster);

@@ -189,7 +189,7 @@ fn assert_whole(events: &[Event]) {
 
 /// Clients come and go while nodes are killed and come back, one after the other, leaders among them.
 #[test]
-fn a_reader_that_goes_on_elsewhere_misses_nothing_where_no_node_has_every_partition() {
+fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partition() {
     let mut cluster = Cluster::start(Options { nodes: 4, partitions: 6, replicas: 3, ..Options::beside_others() });
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
     let listeners: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
@@ -317,7 +317,7 @@ fn is_last(event: &Event, known: &BTreeMap<&str, Known>) -> bool {
 
 /// The state read after the beginning was taken, and the events from the beginning on, make the present state.
 #[test]
-fn a_list_and_what_follows_from_before_it_make_the_state() {
+fn a_client_list_plus_events_from_an_earlier_cursor_gives_the_current_state() {
     let cluster = Cluster::beside_others();
     let (http, mqtt) = (cluster.nodes[1].addresses.http, cluster.nodes[0].addresses.mqtt);
     let over = AtomicBool::new(false);
@@ -375,7 +375,7 @@ fn a_list_and_what_follows_from_before_it_make_the_state() {
 
 /// A node cut off from the others does not let its readers believe that nothing happens.
 #[test]
-fn a_stream_at_a_node_without_a_quorum_says_so_and_ends() {
+fn a_stream_reports_a_lost_quorum_and_closes() {
     let mut cluster = Cluster::beside_others();
     let mut stream = Stream::open(cluster.nodes[0].addresses.http, "", None).unwrap();
     let first = stream.next().unwrap();
@@ -401,7 +401,7 @@ fn a_stream_at_a_node_without_a_quorum_says_so_and_ends() {
 }
 
 #[test]
-fn a_node_that_stops_ends_its_streams_and_they_go_on_at_another() {
+fn streams_of_a_stopping_node_close_and_resume_on_another_node() {
     let mut cluster = Cluster::beside_others();
     let device = cluster.connect(0, "device");
     let mut stream = Stream::open(cluster.nodes[0].addresses.http, "", None).unwrap();
@@ -459,7 +459,7 @@ impl Watching {
 }
 
 #[test]
-fn watch_prints_who_comes_and_goes_and_goes_on_when_its_node_dies() {
+fn watch_prints_connects_and_disconnects_and_survives_a_node_crash() {
     let mut cluster = Cluster::beside_others();
     let watching = Watching::start(&cluster, &["--prefix", "dev", "--json"]);
     assert!(watching.next().contains("\"position\""));

@@ -147,7 +147,7 @@ fn beginnings(events: &[Value]) -> usize {
 /// The table of endings, as far as they can be brought about from
 /// outside.
 #[test]
-fn every_ending_is_told_once_with_its_reason_at_every_qos_on_every_node() {
+fn every_disconnect_is_published_once_with_its_reason_at_every_qos_on_every_node() {
     let mut cluster = Cluster::beside_others();
     let mut watchers: Vec<Connection> =
         (0..3_u8).map(|n| watcher(&cluster, usize::from(n), &format!("watcher-{n}"), "$events/+", n)).collect();
@@ -220,7 +220,7 @@ fn every_ending_is_told_once_with_its_reason_at_every_qos_on_every_node() {
 
 /// More clients than any queue holds, all lost at once.
 #[test]
-fn clients_of_a_killed_node_are_told_once_each_by_the_survivors() {
+fn surviving_nodes_publish_one_disconnect_per_client_of_a_killed_node() {
     let mut cluster = Cluster::alone("bounds the time to fence a node");
     let mut watchers =
         [watcher(&cluster, 0, "watcher-0", "$events/#", 1), watcher(&cluster, 1, "watcher-1", "$events/#", 0)];
@@ -302,7 +302,7 @@ fn subscriptions_are_told_in_order_on_every_node(cluster: &Cluster) {
 }
 
 #[test]
-fn who_may_read_events_hears_of_connects_and_subscriptions() {
+fn authorized_subscribers_receive_connect_and_subscription_events() {
     let cluster = Cluster::beside_others();
     reading_takes_a_policy_and_nobody_publishes_there(&cluster);
     subscriptions_are_told_in_order_on_every_node(&cluster);

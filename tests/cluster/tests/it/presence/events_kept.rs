@@ -25,7 +25,7 @@ fn count(events: &[Value], kind: &str) -> usize {
 }
 
 #[test]
-fn wills_and_events_of_a_killed_nodes_clients_reach_subscribers_that_are_away_once() {
+fn wills_and_events_from_a_killed_node_reach_offline_subscribers_once() {
     let mut cluster = Cluster::alone("bounds the time to fence a node");
     let of_wills: Vec<_> = (0..SUBSCRIBERS).map(|n| persistent(Version::V5, &format!("wills-{n}"))).collect();
     let of_events: Vec<_> = (0..SUBSCRIBERS).map(|n| operator(&format!("events-{n}"))).collect();
@@ -87,7 +87,7 @@ fn a_will_comes_once_and_before_the_messages_of_the_next_connection() {
 }
 
 #[test]
-fn a_persistent_member_of_a_shared_subscription_gets_the_events_of_its_absence() {
+fn a_persistent_shared_subscriber_receives_events_published_while_offline() {
     let cluster = Cluster::beside_others();
     let (mut member, _) = arrive(&cluster, 0, &operator("member"));
     member.subscribe_at("$share/audit/$events/+", 1).unwrap();
@@ -98,7 +98,7 @@ fn a_persistent_member_of_a_shared_subscription_gets_the_events_of_its_absence()
 }
 
 #[test]
-fn a_clean_start_without_an_expiry_ends_the_inbox_of_the_session_before() {
+fn a_clean_start_without_expiry_deletes_the_previous_inbox() {
     let cluster = Cluster::beside_others();
     subscribed(&cluster, 0, &persistent(Version::V5, "car"), "orders", 1).disconnect().unwrap();
     let mut watcher = watcher(&cluster, 1, "watcher", "$events/session_ended", 1);

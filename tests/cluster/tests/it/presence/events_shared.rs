@@ -13,7 +13,7 @@ const CLIENTS: usize = 120;
 const ROUNDS: usize = 4;
 
 #[test]
-fn a_group_over_nodes_gets_each_event_once_and_all_of_a_client_in_one_place() {
+fn a_shared_group_receives_each_event_once_with_one_member_per_client() {
     let cluster = Cluster::beside_others();
     let group = "$share/g/$events/#";
     let mut members: Vec<Connection> = [(0, "m-a"), (1, "m-b"), (1, "m-c")]

@@ -260,7 +260,7 @@ fn begins_anew(command: Command, signal: Signal, online: &str) -> BTreeMap<Strin
 }
 
 #[test]
-fn the_example_in_python_begins_anew_when_its_place_is_gone() {
+fn the_python_example_resynchronizes_when_its_cursor_expires() {
     if !tools::available("the example in Python", PYTHON_NEED, tools::program("python3")) {
         return;
     }
@@ -270,7 +270,7 @@ fn the_example_in_python_begins_anew_when_its_place_is_gone() {
 }
 
 #[test]
-fn the_example_in_shell_begins_anew_when_its_place_is_gone() {
+fn the_shell_example_resynchronizes_when_its_cursor_expires() {
     if !tools::available("the example in shell", BASH_NEED, has_bash_and_more()) {
         return;
     }

@@ -98,7 +98,7 @@ fn a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends(cluster: &
 }
 
 #[test]
-fn a_keep_alive_ends_silent_clients_only() {
+fn keep_alive_disconnects_only_silent_clients() {
     let cluster = Cluster::beside_others();
     a_silent_client_is_offline_by_one_and_a_half_times_its_keep_alive(&cluster);
     a_client_that_pings_or_publishes_stays_and_keep_alive_0_never_ends(&cluster);

@@ -44,7 +44,7 @@ fn batched(cluster: &Cluster, place: usize, ids: &[String]) -> Vec<Option<String
 }
 
 #[test]
-fn a_batch_is_right_on_every_node_after_each_change_and_after_the_death_of_a_node() {
+fn batch_queries_are_correct_on_every_node_after_changes_and_a_node_crash() {
     let mut cluster = Cluster::beside_others();
     let ids: Vec<String> = (0..40).map(|number| format!("device/{number}")).collect();
     let mut devices: BTreeMap<usize, (usize, Connection)> = BTreeMap::new();
@@ -225,7 +225,7 @@ fn a_long_poll_is_woken_by_what_happens_on_another_node_and_ends_at_its_deadline
 }
 
 #[test]
-fn a_node_without_a_replica_answers_every_question_too() {
+fn a_node_without_a_replica_serves_every_query() {
     let cluster = Cluster::start(Options { nodes: 4, partitions: 6, replicas: 3, ..Options::beside_others() });
     let ids: Vec<String> = (0..24).map(|number| format!("far-{number:02}")).collect();
     // At each node some of these polls are for partitions that it holds no replica of.
@@ -252,7 +252,7 @@ fn a_node_without_a_replica_answers_every_question_too() {
 }
 
 #[test]
-fn without_a_quorum_each_of_them_is_503_and_nothing_in_part() {
+fn without_a_quorum_every_query_returns_503_and_no_partial_result() {
     let mut cluster = Cluster::beside_others();
     let alone = cluster.leader();
     let _device = cluster.connect(alone, "VIN0000001");
@@ -295,7 +295,7 @@ fn without_a_quorum_each_of_them_is_503_and_nothing_in_part() {
 }
 
 #[test]
-fn a_batch_costs_as_much_as_its_ids_one_by_one_and_over_quota_nothing_is_answered() {
+fn a_batch_is_charged_per_id_and_rejected_entirely_over_quota() {
     let cluster = Cluster::start(Options { messages_per_second: 300, ..Options::beside_others() });
     let ids: Vec<String> = (0..500).map(|number| format!("VIN{number:07}")).collect();
     let to = http_of(&cluster, 0);
@@ -323,7 +323,7 @@ fn a_batch_costs_as_much_as_its_ids_one_by_one_and_over_quota_nothing_is_answere
 
 /// The first counts all clients of a node, and the last kills one.
 #[test]
-fn lists_and_the_rich_form_tell_who_is_there() {
+fn lists_and_detailed_statuses_show_connected_clients() {
     let mut cluster = Cluster::beside_others();
     pages_are_complete_and_without_doubles_while_clients_come_and_go(&cluster);
     the_rich_form_says_who_where_since_when_and_how_the_last_connection_ended(&mut cluster);

@@ -17,7 +17,7 @@ fn since(cluster: &Cluster, place: usize, id: &str) -> u64 {
 }
 
 #[test]
-fn a_connection_begins_when_clocks_say_so_also_after_stops_of_the_whole_cluster() {
+fn connect_timestamps_match_the_wall_clock_even_after_full_restarts() {
     let mut cluster = Cluster::beside_others();
     let mut before_stops = None;
     for round in 0..3 {

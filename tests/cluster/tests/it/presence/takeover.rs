@@ -91,7 +91,7 @@ fn the_late_end_of_an_old_connection_does_not_end_the_new_one(cluster: &Cluster)
 
 /// The usual way to tell whether a device is there: a retained will, and a retained message after each CONNACK.
 #[test]
-fn what_a_newcomer_retains_and_says_comes_behind_the_will_of_the_connection_that_it_displaced() {
+fn after_a_takeover_the_old_will_precedes_the_messages_of_the_new_connection() {
     const DEVICES: usize = 200;
     let cluster = Cluster::beside_others();
     let mut watcher = cluster.connect(2, "state-watcher");

@@ -34,7 +34,7 @@ fn without(place: usize) -> Vec<Told> {
 }
 
 #[test]
-fn a_good_stream_is_whole_and_any_event_missing_before_another_of_its_client_is_a_gap() {
+fn a_complete_stream_passes_and_a_missing_event_is_a_gap() {
     assert_eq!(whole(&good()), Vec::<String>::new());
     assert_eq!(unbroken(&good(), true), Vec::<String>::new());
     for place in [0, 1, 3, 4, 5] {
@@ -48,7 +48,7 @@ fn a_good_stream_is_whole_and_any_event_missing_before_another_of_its_client_is_
 }
 
 #[test]
-fn a_double_and_an_inversion_are_refused() {
+fn duplicate_and_reordered_events_are_rejected() {
     for place in 0..good().len() {
         let mut events = good();
         events.insert(place, events[place]);
@@ -69,7 +69,7 @@ fn a_double_and_an_inversion_are_refused() {
 }
 
 #[test]
-fn one_that_came_later_may_know_nothing_of_before_but_misses_nothing_from_then_on() {
+fn a_late_subscriber_may_miss_only_earlier_events() {
     assert_eq!(unbroken(&good()[4..], false), Vec::<String>::new());
     assert_eq!(complete(&good()[4..], &good(), false), Vec::<String>::new());
     assert!(!complete(&good()[4..], &good(), true).is_empty(), "it was there from the beginning");
@@ -88,7 +88,7 @@ fn one_that_came_later_may_know_nothing_of_before_but_misses_nothing_from_then_o
 }
 
 #[test]
-fn gaps_between_two_connections_are_counted_and_one_that_nobody_could_notice_is_refused() {
+fn gaps_between_connections_are_counted_and_undetectable_ones_are_rejected() {
     assert_eq!(gaps_are_noticed(&[good()], &good()), Ok(0));
     assert_eq!(gaps_are_noticed(&[good()[..4].to_vec(), good()[4..].to_vec()], &good()), Ok(0));
     // An end was missed, a beginning, a whole connection, everything so far.
@@ -108,7 +108,7 @@ fn gaps_between_two_connections_are_counted_and_one_that_nobody_could_notice_is_
 }
 
 #[test]
-fn what_was_missed_must_have_been_read_afterwards() {
+fn missed_events_require_a_later_status_read() {
     let lives = [good()[..2].to_vec(), good()[5..].to_vec()];
     assert_eq!(filled(&lives, &[good()[1..6].to_vec()], &good()), Vec::<String>::new());
     assert_eq!(filled(&lives, &[good()[2..4].to_vec()], &good()).len(), 1);
@@ -116,7 +116,7 @@ fn what_was_missed_must_have_been_read_afterwards() {
 }
 
 #[test]
-fn an_answer_must_be_what_a_reader_knows_at_its_index() {
+fn a_query_result_must_match_the_event_stream_at_its_index() {
     let answer = |client, index, online, epoch| Answered { client, partition: PARTITION, index, online, epoch };
     let right = [
         answer(1, 2, false, None),

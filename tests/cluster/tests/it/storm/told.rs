@@ -70,7 +70,7 @@ impl Told {
 }
 
 #[test]
-fn an_event_is_read_with_all_that_is_judged_and_an_incomplete_one_is_refused() {
+fn an_event_is_parsed_with_all_checked_fields_and_rejected_if_incomplete() {
     let whole = r#"{"event":"client.disconnected","clientid":"storm-7","epoch":9,"prev_epoch":4,"partition":2,"index":70,
                     "ordinal":3,"online":false,"synthetic":true}"#;
     let place = Place { partition: 2, index: 70, ordinal: 3 };

@@ -57,7 +57,7 @@ fn sound() -> Vec<Operation> {
 }
 
 #[test]
-fn a_sound_history_has_nothing_against_it() {
+fn a_valid_history_has_no_violations() {
     assert_eq!(contradictions(&sound(), &truth()), Vec::<String>::new());
     let mut unknown = sound();
     unknown.push(Operation { ended: None, outcome: Outcome::Unknown, ..claimed(1, "a", (20, 0), 9) });
@@ -74,7 +74,7 @@ fn bad(operation: Operation, reason: &str) {
 }
 
 #[test]
-fn every_kind_of_lie_is_found() {
+fn every_kind_of_incorrect_response_is_detected() {
     // Stale: answered from before the release that was acknowledged before the question.
     bad(read("a", (11, 12), true, 4, Some(1)), "time went back");
     // Stale, though it shows the same state.
@@ -110,7 +110,7 @@ fn bad_log(transition: Transition, reason: &str) {
 }
 
 #[test]
-fn a_log_that_breaks_the_promises_is_found() {
+fn a_log_that_violates_invariants_is_detected() {
     bad_log(transition(8, "c", 3, 1, true), "epoch 3 after 3");
     bad_log(transition(8, "b", 4, 1, true), "is held under 2 and 4");
     bad_log(transition(8, "b", 1, 1, false), "which did not hold it");

@@ -49,7 +49,7 @@ fn a_leader_comes_back_as_a_follower_and_no_claim_is_lost() {
 }
 
 #[test]
-fn power_is_lost_everywhere_and_no_acknowledged_claim_is() {
+fn acknowledged_claims_survive_power_loss_on_all_nodes() {
     for seed in 13..16 {
         let mut world = World::new(&Setting { snapshot_every: 40, ..Setting::three(seed) });
         world.load(true);
@@ -66,7 +66,7 @@ fn power_is_lost_everywhere_and_no_acknowledged_claim_is() {
 
 /// Reads begin as soon as the process has opened its groups, while its log is still applied anew.
 #[test]
-fn a_node_that_is_asked_while_it_starts_never_goes_back() {
+fn a_starting_node_never_serves_stale_reads() {
     let mut world = World::new(&Setting { snapshot_every: 60, ..Setting::three(17) });
     world.load(true);
     world.run(3000);
@@ -88,7 +88,7 @@ fn a_node_that_is_asked_while_it_starts_never_goes_back() {
 }
 
 #[test]
-fn packets_that_are_late_overtaken_or_lost_change_no_answer() {
+fn delayed_reordered_or_lost_packets_change_no_result() {
     for seed in 18..21 {
         let mut world = World::new(&Setting { snapshot_every: 60, ..Setting::three(seed) });
         world.weather(Weather::FOUL);
@@ -101,7 +101,7 @@ fn packets_that_are_late_overtaken_or_lost_change_no_answer() {
 /// A leader sends entries before it has synced them itself. Back from a power loss without them, it must not lead in the
 /// same term: other entries would get their log positions, and the followers could not tell.
 #[test]
-fn a_leader_that_lost_entries_it_had_sent_does_not_lead_on_in_their_term() {
+fn a_leader_that_lost_sent_entries_does_not_keep_leading_in_that_term() {
     for seed in 25..31 {
         let mut world = World::new(&Setting::three(seed));
         let leader = world.elected(0, &[]);
@@ -120,7 +120,7 @@ fn a_leader_that_lost_entries_it_had_sent_does_not_lead_on_in_their_term() {
 }
 
 #[test]
-fn a_leader_that_stops_as_planned_has_a_successor_before_it_ends() {
+fn a_leader_transfers_leadership_before_a_graceful_stop() {
     for seed in 1..=4 {
         let mut world = World::new(&Setting::three(seed));
         world.load(true);
@@ -136,7 +136,7 @@ fn a_leader_that_stops_as_planned_has_a_successor_before_it_ends() {
 }
 
 #[test]
-fn a_follower_that_comes_back_gets_its_entries_soon_however_long_it_was_away() {
+fn a_follower_catches_up_quickly_after_any_downtime() {
     let mut world = World::new(&Setting::three(29));
     let leader = world.elected(0, &[]);
     let follower = leader % 3 + 1;

@@ -69,7 +69,7 @@ fn slow_syncs_delay_and_do_not_harm() {
 }
 
 #[test]
-fn while_disks_hang_briefly_nobody_answers_questions_and_leases_are_renewed_all_the_same() {
+fn brief_disk_stalls_block_queries_but_not_lease_renewals() {
     /// Whether anybody gives a read point of the cluster group, and of a partition.
     fn given(world: &mut World) -> [bool; 2] {
         let mut given = [false; 2];
@@ -118,7 +118,7 @@ fn found_out(seed: u64, faults: Faults) -> bool {
 }
 
 #[test]
-fn the_checks_find_out_a_disk_that_acknowledges_before_it_syncs() {
+fn a_disk_that_acknowledges_before_syncing_is_detected() {
     let faults = Faults { acknowledges_early: true, sync_min_us: 50_000, sync_max_us: 90_000, ..Faults::default() };
     assert!((70..75).any(|seed| found_out(seed, faults)));
     let honest = Faults { acknowledges_early: false, ..faults };
@@ -126,7 +126,7 @@ fn the_checks_find_out_a_disk_that_acknowledges_before_it_syncs() {
 }
 
 #[test]
-fn the_checks_find_out_a_disk_that_forgets_votes() {
+fn a_disk_that_loses_votes_is_detected() {
     assert!((75..95).any(|seed| found_out(seed, Faults { forgets_votes: true, ..Faults::default() })));
     assert!(!found_out(75, Faults::default()), "the same without the mutation is sound");
 }

@@ -94,7 +94,7 @@ fn run(seed: u64) -> (u64, u64, u64) {
 }
 
 #[test]
-fn whatever_faults_there_were_the_history_is_sound_and_all_is_well_in_the_end() {
+fn random_faults_leave_a_valid_history_and_the_cluster_recovers() {
     let (first, seeds) = match number("ROLLCALL_SIMULATION_SEED") {
         Some(single) => (single, 1),
         None => {

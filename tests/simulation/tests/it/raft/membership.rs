@@ -60,7 +60,7 @@ fn confirmed(world: &mut World, voters: &BTreeSet<NodeId>, left: u64) {
 }
 
 #[test]
-fn a_leader_that_makes_room_for_a_new_replica_leaves_no_gap() {
+fn replacing_the_replica_of_the_leader_causes_no_outage() {
     for seed in 81..83 {
         let mut world = world(seed);
         let leader = world.elected(0, &[]);

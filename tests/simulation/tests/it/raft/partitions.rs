@@ -39,7 +39,7 @@ fn a_leader_that_is_cut_off_answers_nothing_and_the_others_go_on() {
 }
 
 #[test]
-fn a_follower_that_is_cut_off_refuses_in_time_and_never_answers_from_what_it_has() {
+fn an_isolated_follower_fails_reads_in_time_and_never_serves_local_state() {
     let mut world = World::new(&Setting::three(2));
     let leader = world.elected(0, &[]);
     let (cut_off, other) = (world.others(leader)[0], world.others(leader)[1]);
@@ -57,7 +57,7 @@ fn a_follower_that_is_cut_off_refuses_in_time_and_never_answers_from_what_it_has
 }
 
 #[test]
-fn a_leader_that_hears_and_is_not_heard_is_replaced() {
+fn a_leader_that_can_receive_but_not_send_is_replaced() {
     let mut world = World::new(&Setting::three(3));
     world.load(true);
     world.run(500);
@@ -72,7 +72,7 @@ fn a_leader_that_hears_and_is_not_heard_is_replaced() {
 }
 
 #[test]
-fn a_leader_that_is_heard_and_hears_late_or_nothing_answers_nothing_and_is_replaced() {
+fn a_leader_with_delayed_or_lost_incoming_packets_serves_no_reads_and_is_replaced() {
     for (cut, load) in [(Cut::Drops, true), (Cut::Delays(400), true), (Cut::Delays(1000), false)] {
         let mut world = World::new(&Setting::three(4));
         world.load(load);
@@ -95,7 +95,7 @@ fn a_leader_that_is_heard_and_hears_late_or_nothing_answers_nothing_and_is_repla
 }
 
 #[test]
-fn a_leader_that_hears_nothing_for_a_moment_stays() {
+fn a_leader_survives_a_brief_loss_of_incoming_packets() {
     let mut world = World::new(&Setting::three(10));
     world.claimed(1, "kept");
     let leader = world.elected(0, &[]);
@@ -111,7 +111,7 @@ fn a_leader_that_hears_nothing_for_a_moment_stays() {
 }
 
 #[test]
-fn over_a_bridge_whoever_reaches_the_leader_goes_on_and_nobody_is_told_wrong() {
+fn in_a_partial_partition_nodes_that_reach_the_leader_serve_and_no_read_is_wrong() {
     for seed in 5..8 {
         let mut world = World::new(&Setting::three(seed));
         let leader = world.elected(0, &[]);
@@ -129,7 +129,7 @@ fn over_a_bridge_whoever_reaches_the_leader_goes_on_and_nobody_is_told_wrong() {
 }
 
 #[test]
-fn the_larger_side_of_five_goes_on_and_the_smaller_one_refuses() {
+fn the_majority_of_five_nodes_serves_and_the_minority_rejects_requests() {
     let mut world = World::new(&Setting { nodes: 5, holders: 5, replicas: 5, ..Setting::three(9) });
     world.load(true);
     world.run(300);

@@ -7,7 +7,7 @@ use rollcall_test_simulation::{Cut, Setting, World};
 const MOMENTS: u64 = 6;
 
 #[test]
-fn a_leader_that_stood_still_with_a_question_under_way_does_not_answer_from_the_past() {
+fn a_leader_paused_during_a_query_returns_no_stale_result() {
     for moment in 0..MOMENTS {
         let mut world = World::new(&Setting::three(30 + moment));
         let old = world.elected(0, &[]);
@@ -34,7 +34,7 @@ fn a_leader_that_stood_still_with_a_question_under_way_does_not_answer_from_the_
 }
 
 #[test]
-fn a_follower_that_stood_still_with_its_read_point_under_way_does_not_give_it_to_a_later_question() {
+fn a_paused_follower_does_not_reuse_an_in_flight_read_point_for_a_later_query() {
     for moment in 0..MOMENTS {
         let mut world = World::new(&Setting::three(40 + moment));
         let leader = world.elected(0, &[]);
@@ -62,7 +62,7 @@ fn a_follower_that_stood_still_with_its_read_point_under_way_does_not_give_it_to
 }
 
 #[test]
-fn processes_that_stand_still_in_turn_are_never_believed_when_they_go_on() {
+fn nodes_paused_in_turn_serve_no_stale_reads_after_resuming() {
     for seed in 50..52 {
         let mut world = World::new(&Setting::three(seed));
         let mut chance = world.chance();

@@ -28,7 +28,7 @@ fn run(seed: u64) -> (Vec<String>, (u64, u64)) {
 }
 
 #[test]
-fn a_seed_that_is_run_twice_does_the_same_to_the_last_packet() {
+fn the_same_seed_produces_identical_packets() {
     let mut traces = Vec::new();
     for seed in [7, 8] {
         let (first, second) = (run(seed), run(seed));

@@ -17,7 +17,7 @@ fn left_behind(world: &mut World) -> (u64, u64) {
 }
 
 #[test]
-fn a_follower_that_the_log_no_longer_reaches_gets_a_snapshot_and_answers_from_it() {
+fn a_follower_behind_the_purged_log_installs_a_snapshot_and_serves_reads() {
     let mut world = World::new(&setting(21));
     world.load(true);
     world.run(500);
@@ -33,7 +33,7 @@ fn a_follower_that_the_log_no_longer_reaches_gets_a_snapshot_and_answers_from_it
 }
 
 #[test]
-fn a_snapshot_that_is_cut_off_on_its_way_comes_again() {
+fn an_interrupted_snapshot_transfer_is_retried() {
     let mut world = World::new(&setting(22));
     world.load(true);
     world.run(500);

@@ -95,7 +95,7 @@ fn prove(world: &World, client_id: &str, username: &str, password: &str) -> (u8,
 }
 
 #[test]
-fn every_authenticator_knows_its_own_and_refuses_what_does_not_hold() {
+fn every_authenticator_accepts_valid_and_rejects_invalid_credentials() {
     let world = world();
     let in_an_hour = now_s() + 3600;
     let claims = |aud: &str, exp: u64| json!({"sub": "device-7", "aud": aud, "exp": exp});
@@ -160,7 +160,7 @@ fn every_authenticator_knows_its_own_and_refuses_what_does_not_hold() {
 }
 
 #[test]
-fn a_device_is_known_by_its_certificate_and_ends_with_it() {
+fn a_device_is_authenticated_only_while_its_certificate_is_valid() {
     let world = world();
     let mut events = watcher(&world.cluster, 0, "events", "$events/#", 1);
     let registered = world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
@@ -256,7 +256,7 @@ fn signed_otherwise(pem: &str) -> String {
 }
 
 #[test]
-fn a_revoked_certificate_comes_back_neither_by_deletion_nor_in_other_bytes() {
+fn a_certificate_stays_revoked_after_deletion_or_reencoding() {
     let world = world();
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
     let device = identity(&world.works, "device-1");
@@ -279,7 +279,7 @@ fn a_revoked_certificate_comes_back_neither_by_deletion_nor_in_other_bytes() {
 }
 
 #[test]
-fn a_revoked_certificate_is_rejected_where_none_needs_a_registration() {
+fn a_revoked_certificate_is_rejected_even_if_registration_is_optional() {
     let world = world::world_accepting("any");
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
     let device = identity(&world.works, "device-1");
@@ -297,7 +297,7 @@ fn a_revoked_certificate_is_rejected_where_none_needs_a_registration() {
 }
 
 #[test]
-fn a_certificates_end_is_the_connections() {
+fn a_connection_closes_when_its_certificate_expires() {
     let world = world();
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
     let mut events = watcher(&world.cluster, 0, "events", "$events/client_disconnected", 1);
@@ -313,7 +313,7 @@ fn a_certificates_end_is_the_connections() {
 }
 
 #[test]
-fn the_http_service_is_told_the_user_properties() {
+fn the_http_service_receives_the_user_properties() {
     let world = world();
     // CONNECT with a user name, a password, and one user property.
     let connect = |region: &str| {
@@ -333,7 +333,7 @@ fn the_http_service_is_told_the_user_properties() {
 }
 
 #[test]
-fn a_device_asks_and_publishes_over_https_by_its_certificate_alone_until_it_is_revoked() {
+fn a_certificate_authenticates_https_queries_and_publishes_until_revoked() {
     let world = world();
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
     let device = identity(&world.works, "device-1");
@@ -354,7 +354,7 @@ fn a_device_asks_and_publishes_over_https_by_its_certificate_alone_until_it_is_r
 }
 
 #[test]
-fn a_token_brings_rules_and_its_end_is_the_connections() {
+fn a_token_carries_access_rules_and_its_expiry_closes_the_connection() {
     let world = world();
     let mut events = watcher(&world.cluster, 0, "events", "$events/#", 1);
     for (version, client_id) in VERSIONS.into_iter().zip(["expiring-v31", "expiring-v311", "expiring-v5"]) {

@@ -32,7 +32,7 @@ struct Scenario {
 }
 
 #[test]
-fn sinks_fail_alone_and_every_exported_status_ends_equal_to_the_query() {
+fn sinks_fail_independently_and_exported_statuses_converge_to_the_query_result() {
     let (began, scaled) = (Instant::now(), scale("DEVICES"));
     let mut cluster =
         Cluster::start(Options { alone: Some("measures the lag of sinks"), ..Options::server_defaults() });
