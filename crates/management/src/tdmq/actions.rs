@@ -15,6 +15,7 @@ use super::{
     policies, topics, users,
 };
 use futures_util::future::LocalBoxFuture;
+use rollcall_api_model::{AuthorityState, CertificateState};
 
 /// The actions that have no counterpart, with the reason.
 const UNSUPPORTED: [(&str, &str); 4] = [
@@ -95,15 +96,15 @@ fn find<'a>(action: &str, c: &'a Context<'_>, p: &'a Parameters) -> Option<(&'st
         "RegisterCaCertificate" => ("CaCertificate VerificationCertificate Format Status", Box::pin(certificates::register_authority(c, p))),
         "DescribeCaCertificate" => ("CaSn", Box::pin(certificates::describe_authority(c, p))),
         "DescribeCaCertificates" => ("", Box::pin(certificates::list_authorities(c, p))),
-        "ActivateCaCertificate" => ("CaSn", Box::pin(Authority.set_state(c, p, "ACTIVE"))),
-        "DeactivateCaCertificate" => ("CaSn", Box::pin(Authority.set_state(c, p, "INACTIVE"))),
+        "ActivateCaCertificate" => ("CaSn", Box::pin(certificates::set_authority_state(c, p, AuthorityState::Active))),
+        "DeactivateCaCertificate" => ("CaSn", Box::pin(certificates::set_authority_state(c, p, AuthorityState::Inactive))),
         "DeleteCaCertificate" => ("CaSn", Box::pin(Authority.delete(c, p))),
         "RegisterDeviceCertificate" => ("DeviceCertificate CaSn ClientId Format Status", Box::pin(certificates::register_device(c, p))),
         "DescribeDeviceCertificate" => ("DeviceCertificateSn", Box::pin(certificates::describe_device(c, p))),
         "DescribeDeviceCertificates" => ("Filters Offset Limit OrderBy", Box::pin(certificates::list_devices(c, p))),
-        "ActivateDeviceCertificate" => ("DeviceCertificateSn", Box::pin(Device.set_state(c, p, "ACTIVE"))),
-        "DeactivateDeviceCertificate" => ("DeviceCertificateSn", Box::pin(Device.set_state(c, p, "INACTIVE"))),
-        "RevokedDeviceCertificate" => ("DeviceCertificateSn", Box::pin(Device.set_state(c, p, "REVOKED"))),
+        "ActivateDeviceCertificate" => ("DeviceCertificateSn", Box::pin(certificates::set_device_state(c, p, CertificateState::Active))),
+        "DeactivateDeviceCertificate" => ("DeviceCertificateSn", Box::pin(certificates::set_device_state(c, p, CertificateState::Inactive))),
+        "RevokedDeviceCertificate" => ("DeviceCertificateSn", Box::pin(certificates::set_device_state(c, p, CertificateState::Revoked))),
         "DeleteDeviceCertificate" => ("DeviceCertificateSn", Box::pin(Device.delete(c, p))),
         "DescribeClientList" => ("ClientId Number OnlineStatus MaxTimestamp", Box::pin(clients::list(c, p))),
         "DescribeClientEvents" => ("ClientId StartTime EndTime", Box::pin(clients::events(c, p))),

@@ -6,7 +6,6 @@ use super::{
 };
 use rollcall_cluster::{ClusterState, ResourceKey};
 use rollcall_resources::{ResourceKind, TdmqAttributesKind};
-use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 pub(super) type Attributes = <TdmqAttributesKind as ResourceKind>::Body;
@@ -63,7 +62,7 @@ impl Owner {
 
     pub(super) async fn store(self, context: &Context<'_>, attributes: &Attributes) -> Result<(), ApiError> {
         let updated = Attributes { updated_at: Some(context.now_ms()), ..attributes.clone() };
-        context.put(&self.path(&attributes.object), &json!(updated)).await.map(drop)
+        context.put(&self.path(&attributes.object), &updated).await.map(drop)
     }
 
     pub(super) async fn remove(self, context: &Context<'_>, object: &str) -> Result<(), ApiError> {

@@ -2,11 +2,13 @@
 
 use super::{
     ActionResult,
-    context::Context,
+    context::{Context, decode},
+    draft::{Draft, set_field},
     error::{ALREADY_EXISTS, ApiError},
     parameters::Parameters,
 };
 use actix_http::Method;
+use rollcall_api_model as api;
 use rollcall_cluster::{ClusterState, DeviceCertificate};
 use rollcall_tls::{is_signed_by, parse_der_certificate, parse_uploaded_certificate};
 use serde_json::{Value, json};
@@ -67,24 +69,43 @@ impl Kind {
         })
     }
 
-    pub(super) async fn set_state(self, context: &Context<'_>, parameters: &Parameters, state: &str) -> ActionResult {
-        context.put(&self.path(context, parameters)?, &json!({ "state": state })).await.map(|_| json!({}))
-    }
-
     pub(super) async fn delete(self, context: &Context<'_>, parameters: &Parameters) -> ActionResult {
         context.delete(&self.path(context, parameters)?).await.map(|_| json!({}))
     }
 }
 
-fn initial_state(parameters: &Parameters) -> Result<String, ApiError> {
+pub(super) async fn set_authority_state(
+    context: &Context<'_>,
+    parameters: &Parameters,
+    state: api::AuthorityState,
+) -> ActionResult {
+    context
+        .put(&Kind::Authority.path(context, parameters)?, &api::GivenAuthorityState { state })
+        .await
+        .map(|_| json!({}))
+}
+
+pub(super) async fn set_device_state(
+    context: &Context<'_>,
+    parameters: &Parameters,
+    state: api::CertificateState,
+) -> ActionResult {
+    context
+        .put(&Kind::Device.path(context, parameters)?, &api::GivenCertificateState { state })
+        .await
+        .map(|_| json!({}))
+}
+
+/// Without a state, a certificate is registered as active.
+fn initial_state(parameters: &Parameters) -> Result<Option<Value>, ApiError> {
     if parameters.optional_text("Format")?.is_some_and(|format| format != "PEM") {
         return Err(ApiError::invalid("Format must be PEM"));
     }
-    Ok(parameters.optional_text("Status")?.unwrap_or_else(|| "ACTIVE".to_owned()))
+    Ok(parameters.optional_text("Status")?.map(Value::String))
 }
 
-fn serial_of(pem: &Value) -> Option<String> {
-    Some(parse_uploaded_certificate(pem.as_str()?)?.certificate.serial)
+fn serial_of(pem: &str) -> Option<String> {
+    Some(parse_uploaded_certificate(pem)?.certificate.serial)
 }
 
 pub(super) async fn registration_code(context: &Context<'_>, _: &Parameters) -> ActionResult {
@@ -92,39 +113,38 @@ pub(super) async fn registration_code(context: &Context<'_>, _: &Parameters) -> 
 }
 
 pub(super) async fn register_authority(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let body = json!({
-        "certificate": parameters.text("CaCertificate")?,
-        "verification_certificate": parameters.optional_text("VerificationCertificate")?,
-        "state": initial_state(parameters)?,
+    let mut body = Draft::new(api::GivenAuthority {
+        certificate: parameters.text("CaCertificate")?,
+        verification_certificate: parameters.optional_text("VerificationCertificate")?,
+        ..Default::default()
     });
-    let authority = context.create(Method::POST, "certificate-authorities", &body, ALREADY_EXISTS).await?;
-    Ok(json!({"InstanceId": context.instance_id, "CaSn": serial_of(&authority["certificate"])}))
+    set_field!(body.state, initial_state(parameters)?);
+    let authority: api::CertificateAuthority =
+        decode(&context.create(Method::POST, "certificate-authorities", &body, ALREADY_EXISTS).await?)?;
+    Ok(json!({"InstanceId": context.instance_id, "CaSn": serial_of(&authority.certificate)}))
 }
 
-fn show_authority(authority: &Value) -> Value {
-    let in_ms = |field: &str| authority[field].as_u64().map(|seconds| seconds.saturating_mul(1000));
+fn show_authority(authority: &api::CertificateAuthority) -> Value {
     json!({
-        "CaSn": serial_of(&authority["certificate"]),
-        "CaCn": authority["common_name"],
-        "CaCertificate": authority["certificate"],
+        "CaSn": serial_of(&authority.certificate),
+        "CaCn": authority.common_name,
+        "CaCertificate": authority.certificate,
         "Format": "PEM",
-        "Status": authority["state"],
-        "CreatedTime": authority["registered_at"],
-        "UpdateTime": authority["changed_at"],
-        "NotBeforeTime": in_ms("not_before"),
-        "NotAfterTime": in_ms("not_after"),
+        "Status": authority.state,
+        "CreatedTime": authority.registered_at,
+        "UpdateTime": authority.changed_at,
+        "NotBeforeTime": authority.not_before.saturating_mul(1000),
+        "NotAfterTime": authority.not_after.saturating_mul(1000),
     })
 }
 
 pub(super) async fn describe_authority(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    Ok(show_authority(&context.get(&Kind::Authority.path(context, parameters)?).await?))
+    Ok(show_authority(&context.get::<api::CertificateAuthority>(&Kind::Authority.path(context, parameters)?).await?))
 }
 
 pub(super) async fn list_authorities(context: &Context<'_>, _: &Parameters) -> ActionResult {
-    let all = context.get("certificate-authorities").await?;
-    Ok(
-        json!({"Data": super::context::items(&all["certificate_authorities"]).iter().map(show_authority).collect::<Vec<_>>()}),
-    )
+    let all: api::Authorities = context.get("certificate-authorities").await?;
+    Ok(json!({"Data": all.certificate_authorities.iter().map(show_authority).collect::<Vec<_>>()}))
 }
 
 pub(super) async fn register_device(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
@@ -135,10 +155,12 @@ pub(super) async fn register_device(context: &Context<'_>, parameters: &Paramete
         let message = "DeviceCertificate must be one PEM certificate that the CA in CaSn has signed";
         return Err(ApiError::new("FailedOperation.CertificateVerificationFailed", message));
     }
-    let body = json!({"certificate": pem, "client_id": parameters.optional_text("ClientId")?, "state": initial_state(parameters)?});
-    let device = context.create(Method::POST, "certificates", &body, ALREADY_EXISTS).await?;
+    let client_id = parameters.optional_text("ClientId")?;
+    let mut body = Draft::new(api::GivenCertificate { certificate: pem, client_id, ..Default::default() });
+    set_field!(body.state, initial_state(parameters)?);
+    let device: api::Certificate = decode(&context.create(Method::POST, "certificates", &body, ALREADY_EXISTS).await?)?;
     Ok(
-        json!({"InstanceId": context.instance_id, "CaSn": parameters.text("CaSn")?, "DeviceCertificateSn": device["serial"]}),
+        json!({"InstanceId": context.instance_id, "CaSn": parameters.text("CaSn")?, "DeviceCertificateSn": device.serial}),
     )
 }
 

@@ -2,12 +2,15 @@
 
 use super::{
     ActionResult,
-    context::{Context, encoded, items},
+    context::{Context, encoded},
+    draft::{Draft, set_field},
     error::{ApiError, NOT_FOUND},
     messages::{payload_base64, show_properties},
     parameters::Parameters,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rollcall_api_model as api;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,37 +24,38 @@ fn path(parameters: &Parameters) -> Result<String, ApiError> {
     Ok(format!("clients/{}", encoded(&parameters.text("ClientId")?)))
 }
 
-/// Turns "not found" into null.
-fn if_found(result: ActionResult) -> ActionResult {
-    result.or_else(|error| if error.code == NOT_FOUND { Ok(Value::Null) } else { Err(error) })
+/// Turns "not found" into `None`.
+fn if_found<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+    result.map(Some).or_else(|error| if error.code == NOT_FOUND { Ok(None) } else { Err(error) })
 }
 
-/// A list in `/api/v1` that has pages.
-struct PagedList<'a> {
+struct Page<T> {
+    items: Vec<T>,
+    next: Option<String>,
+    unanswered: Vec<String>,
+}
+
+/// A list in `/api/v1` whose responses of type `R` are pages of `T`.
+struct PagedList<R, T> {
     /// The path and a query with at least one parameter.
     path: String,
-    field: &'a str,
-    /// The response field with the position of the next page, and the query parameter that takes it.
-    next: (&'a str, &'a str),
+    /// The query parameter that takes the position of the next page.
+    cursor: &'static str,
+    page: fn(R) -> Page<T>,
 }
 
-impl PagedList<'_> {
+impl<R: DeserializeOwned, T> PagedList<R, T> {
     /// Returns the first `limit` items that pass the filter.
-    async fn read(
-        &self,
-        context: &Context<'_>,
-        limit: usize,
-        passes: impl Fn(&Value) -> bool,
-    ) -> Result<Vec<Value>, ApiError> {
+    async fn read(&self, context: &Context<'_>, limit: usize, passes: impl Fn(&T) -> bool) -> Result<Vec<T>, ApiError> {
         let (mut found, mut position) = (Vec::new(), String::new());
         for _ in 0..PAGES_MAX {
-            let page = context.get(&format!("{}{position}", self.path)).await?;
-            if !items(&page["unanswered"]).is_empty() {
-                return Err(ApiError::new("ResourceUnavailable", format!("no response from {}", page["unanswered"])));
+            let Page { items, next, unanswered } = (self.page)(context.get(&format!("{}{position}", self.path)).await?);
+            if !unanswered.is_empty() {
+                return Err(ApiError::new("ResourceUnavailable", format!("no response from {}", json!(unanswered))));
             }
-            found.extend(items(&page[self.field]).iter().filter(|item| passes(item)).cloned());
-            match page[self.next.0].as_str() {
-                Some(next) if found.len() < limit => position = format!("&{}={}", self.next.1, encoded(next)),
+            found.extend(items.into_iter().filter(&passes));
+            match next {
+                Some(next) if found.len() < limit => position = format!("&{}={}", self.cursor, encoded(&next)),
                 _ => {
                     found.truncate(limit);
                     return Ok(found);
@@ -76,33 +80,34 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
     let prefix = parameters.optional_text("ClientId")?.unwrap_or_default();
     let until = parameters.optional::<u64>("MaxTimestamp")?.filter(|at| *at > 0).unwrap_or(u64::MAX);
     let path = format!("clients?limit=1000&prefix={}{online}", encoded(&prefix));
-    let list = PagedList { path, field: "clients", next: ("cursor", "cursor") };
-    let clients = list.read(context, limit, |client| client["since"].as_u64() <= Some(until)).await?;
-    let described = stream::iter(&clients).map(|client| show_client(context, client)).buffered(SESSION_CONCURRENCY);
+    let page = |page: api::ClientPage| Page { items: page.clients, next: page.cursor, unanswered: Vec::new() };
+    let list = PagedList { path, cursor: "cursor", page };
+    let clients = list.read(context, limit, |one: &api::ListedClient| one.client.since <= Some(until)).await?;
+    let described = stream::iter(&clients).map(|one| show_client(context, &one.client)).buffered(SESSION_CONCURRENCY);
     Ok(json!({"Clients": described.try_collect::<Vec<_>>().await?}))
 }
 
-async fn show_client(context: &Context<'_>, client: &Value) -> ActionResult {
-    let (id, is_online) = (encoded(client["client_id"].as_str().unwrap_or_default()), client["online"] == true);
-    let session = if_found(context.get(&format!("sessions/{id}")).await)?;
-    let subscriptions = match is_online || !session.is_null() {
-        true => if_found(context.get(&format!("clients/{id}/subscriptions")).await)?,
-        false => Value::Null,
+async fn show_client(context: &Context<'_>, client: &api::Client) -> ActionResult {
+    let (id, is_online) = (encoded(&client.client_id), client.online);
+    let session = if_found(context.get::<api::Session>(&format!("sessions/{id}")).await)?;
+    let subscriptions: api::Subscriptions = match is_online || session.is_some() {
+        true => if_found(context.get(&format!("clients/{id}/subscriptions")).await)?.unwrap_or_default(),
+        false => api::Subscriptions::default(),
     };
-    let show = |one: &Value| {
-        let condition = one.get("where").map(|condition| json!({"Key": "$where", "Value": condition}));
-        json!({"TopicFilter": one["filter"], "Qos": one["qos"], "UserProperties": condition.as_slice()})
+    let show = |one: &api::Subscription| {
+        let condition = one.condition.as_ref().map(|condition| json!({"Key": "$where", "Value": condition}));
+        json!({"TopicFilter": one.filter, "Qos": one.qos, "UserProperties": condition.as_slice()})
     };
     Ok(json!({
-        "ClientId": client["client_id"],
-        "ProtocolVersion": client["protocol_version"],
-        "Keepalive": client["keep_alive"],
+        "ClientId": client.client_id,
+        "ProtocolVersion": client.protocol_version,
+        "Keepalive": client.keep_alive,
         "ConnectionStatus": if is_online { "CONNECTED" } else { "DISCONNECTED" },
-        "ConnectTime": is_online.then_some(&client["since"]),
-        "DisconnectTime": client["since"].as_u64().filter(|_| !is_online).unwrap_or(0),
-        "CleanSession": session.is_null(),
-        "ExpireIntervalInSeconds": session["expiry_s"].as_u64().unwrap_or(0),
-        "MQTTClientSubscriptions": items(&subscriptions["subscriptions"]).iter().map(show).collect::<Vec<_>>(),
+        "ConnectTime": client.since.filter(|_| is_online),
+        "DisconnectTime": client.since.filter(|_| !is_online).unwrap_or(0),
+        "CleanSession": session.is_none(),
+        "ExpireIntervalInSeconds": session.as_ref().map_or(0, |session| session.expiry_s),
+        "MQTTClientSubscriptions": subscriptions.subscriptions.iter().map(show).collect::<Vec<_>>(),
     }))
 }
 
@@ -110,8 +115,8 @@ pub(super) async fn events(context: &Context<'_>, parameters: &Parameters) -> Ac
     let (from, to) =
         (parameters.optional("StartTime")?.unwrap_or(0_u64), parameters.optional("EndTime")?.unwrap_or(u64::MAX));
     let path = format!("{}/connections?limit=1000&from={from}&to={to}", path(parameters)?);
-    let events =
-        PagedList { path, field: "events", next: ("next", "cursor") }.read(context, usize::MAX, |_| true).await?;
+    let page = |page: api::Connections| Page { items: page.events, next: page.next, unanswered: Vec::new() };
+    let events: Vec<Value> = PagedList { path, cursor: "cursor", page }.read(context, usize::MAX, |_| true).await?;
     let info = |(name, value): (&String, &Value)| json!({"Key": name, "Value": value.as_str().map_or(value.to_string(), String::from)});
     let show = |event: &Value| {
         let fields = event.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
@@ -127,23 +132,23 @@ pub(super) async fn kick(context: &Context<'_>, parameters: &Parameters) -> Acti
 }
 
 pub(super) async fn will(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let will = if_found(context.get(&format!("{}/will", path(parameters)?)).await)?;
-    if will.is_null() {
-        return Ok(json!({}));
-    }
+    let will = if_found(context.get::<api::Will>(&format!("{}/will", path(parameters)?)).await)?;
+    let Some(will) = will else { return Ok(json!({})) };
     let fields = json!({
-        "Topic": will["topic"],
-        "Qos": will["qos"],
-        "Retained": will["retain"],
-        "Payload": payload_base64(&will),
-        "WillDelayInterval": will["delay_s"],
-        "PublishAfter": will["due_at"],
+        "Topic": will.message.topic,
+        "Qos": will.message.qos,
+        "Retained": will.message.retain,
+        "Payload": payload_base64(&will.message),
+        "WillDelayInterval": will.delay_s,
+        "PublishAfter": will.due_at,
     });
-    Ok(show_properties(fields, &will))
+    Ok(show_properties(fields, &will.message))
 }
 
 pub(super) async fn subscribe(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let body = json!({"filter": parameters.text("TopicFilter")?, "qos": parameters.numeric_text("Qos")?.unwrap_or(0)});
+    let filter = Some(parameters.text("TopicFilter")?);
+    let mut body = Draft::new(api::GivenSubscription { filter, ..Default::default() });
+    set_field!(body.qos, parameters.numeric_text("Qos")?.map(Value::from));
     context.post(&format!("{}/subscriptions", path(parameters)?), &body).await.map(|_| json!({}))
 }
 
@@ -153,10 +158,12 @@ pub(super) async fn unsubscribe(context: &Context<'_>, parameters: &Parameters) 
 }
 
 /// Returns the shared subscriptions of one group, or of all.
-async fn shared(context: &Context<'_>, group: Option<&str>) -> Result<Vec<Value>, ApiError> {
+async fn shared(context: &Context<'_>, group: Option<&str>) -> Result<Vec<api::SharedGroup>, ApiError> {
     let prefix = group.map(|group| format!("{group}/")).unwrap_or_default();
     let path = format!("shared-groups?limit=1000&prefix={}", encoded(&prefix));
-    PagedList { path, field: "shared_groups", next: ("next", "after") }.read(context, usize::MAX, |_| true).await
+    let page =
+        |page: api::SharedGroups| Page { items: page.shared_groups, next: page.next, unanswered: page.unanswered };
+    PagedList { path, cursor: "after", page }.read(context, usize::MAX, |_| true).await
 }
 
 async fn filters_by_group(
@@ -165,8 +172,7 @@ async fn filters_by_group(
 ) -> Result<BTreeMap<String, BTreeSet<String>>, ApiError> {
     let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
     for one in shared(context, group).await? {
-        let [group, filter] = ["group", "filter"].map(|field| one[field].as_str().unwrap_or_default().to_owned());
-        groups.entry(group).or_default().insert(filter);
+        groups.entry(one.group).or_default().insert(one.filter);
     }
     Ok(groups)
 }
@@ -193,8 +199,8 @@ pub(super) async fn shared_members(context: &Context<'_>, parameters: &Parameter
     let (name, filter) = (parameters.text("SharedName")?, parameters.text("TopicFilter")?);
     let filter = rollcall_types::split_shared(&filter).map_or(&*filter, |(_, filter)| filter);
     let all = shared(context, Some(&name)).await?;
-    let members = all.iter().filter(|one| one["filter"] == filter).flat_map(|one| items(&one["members"]));
-    let show = |one: &Value| json!({"ClientId": one["client_id"], "SharedName": name, "TopicFilter": filter, "Online": one["connected"]});
+    let members = all.iter().filter(|one| one.filter == filter).flat_map(|one| &one.members);
+    let show = |one: &api::SharedGroupMember| json!({"ClientId": one.client_id, "SharedName": name, "TopicFilter": filter, "Online": one.connected});
     let data: Vec<_> = members.map(show).collect();
     Ok(json!({"TotalCount": data.len(), "Data": data}))
 }
@@ -204,7 +210,5 @@ pub(super) async fn shared_lag(context: &Context<'_>, parameters: &Parameters) -
     let invalid = || ApiError::invalid("SharedSubscription must be of the form $share/GROUP/FILTER");
     let (name, filter) = rollcall_types::split_shared(&subscription).ok_or_else(invalid)?;
     let all = shared(context, Some(name)).await?;
-    Ok(
-        json!({"Lag": all.iter().filter(|one| one["filter"] == filter).filter_map(|one| one["lag"].as_u64()).sum::<u64>()}),
-    )
+    Ok(json!({"Lag": all.iter().filter(|one| one.filter == filter).map(|one| one.lag).sum::<u64>()}))
 }

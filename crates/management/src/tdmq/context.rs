@@ -1,9 +1,6 @@
 //! Calls the handlers of `/api/v1` on behalf of an access key.
 
-use super::{
-    ActionResult,
-    error::{ApiError, CONFLICT},
-};
+use super::error::{ApiError, CONFLICT};
 use crate::{
     call::Call,
     json_body::problem_response,
@@ -13,11 +10,14 @@ use actix_http::{
     Method, Request,
     header::{CONTENT_LENGTH, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH},
 };
+use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rollcall_api_model as api;
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::Role;
 use rollcall_http_gateway::error_response::Problem;
-use serde_json::Value;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
 use std::fmt::Display;
 
 pub(super) struct Context<'a> {
@@ -31,9 +31,9 @@ pub(super) fn encoded(text: &str) -> impl Display {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
-/// Returns the items of a list in a response.
-pub(super) fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
+/// Decodes the body of a response. The error does not quote it, because it may hold a secret.
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(body).map_err(|_| ApiError::new("InternalError", "cannot decode the response of /api/v1"))
 }
 
 impl<'a> Context<'a> {
@@ -55,20 +55,20 @@ impl<'a> Context<'a> {
         self.call.deps.access.now().0
     }
 
-    pub(super) async fn get(&self, path: &str) -> ActionResult {
-        self.send(Method::GET, path, None, None).await
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
+        decode(&self.send(Method::GET, path, None, None).await?)
     }
 
-    pub(super) async fn delete(&self, path: &str) -> ActionResult {
+    pub(super) async fn delete(&self, path: &str) -> Result<Bytes, ApiError> {
         self.send(Method::DELETE, path, None, None).await
     }
 
-    pub(super) async fn post(&self, path: &str, body: &Value) -> ActionResult {
-        self.send(Method::POST, path, Some(body), None).await
+    pub(super) async fn post(&self, path: &str, body: &impl Serialize) -> Result<Bytes, ApiError> {
+        self.send(Method::POST, path, Some(json!(body)), None).await
     }
 
-    pub(super) async fn put(&self, path: &str, body: &Value) -> ActionResult {
-        self.send(Method::PUT, path, Some(body), None).await
+    pub(super) async fn put(&self, path: &str, body: &impl Serialize) -> Result<Bytes, ApiError> {
+        self.send(Method::PUT, path, Some(json!(body)), None).await
     }
 
     /// Fails with the error code `if_present` if the object exists.
@@ -76,32 +76,37 @@ impl<'a> Context<'a> {
         &self,
         method: Method,
         path: &str,
-        body: &Value,
+        body: &impl Serialize,
         if_present: &'static str,
-    ) -> ActionResult {
-        self.send(method, path, Some(body), Some(IF_NONE_MATCH)).await.map_err(|error| match error.code {
+    ) -> Result<Bytes, ApiError> {
+        self.send(method, path, Some(json!(body)), Some(IF_NONE_MATCH)).await.map_err(|error| match error.code {
             CONFLICT => ApiError::new(if_present, "the object already exists"),
             _ => error,
         })
     }
 
     /// Fails with the error code `if_absent` if the object does not exist.
-    pub(super) async fn update(&self, path: &str, body: &Value, if_absent: &'static str) -> ActionResult {
-        self.send(Method::PUT, path, Some(body), Some(IF_MATCH)).await.map_err(|error| match error.code {
+    pub(super) async fn update(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        if_absent: &'static str,
+    ) -> Result<Bytes, ApiError> {
+        self.send(Method::PUT, path, Some(json!(body)), Some(IF_MATCH)).await.map_err(|error| match error.code {
             CONFLICT => ApiError::new(if_absent, "the object does not exist"),
             _ => error,
         })
     }
 
-    /// Returns the response's JSON, or null if it has no body.
+    /// Returns the response's body. The route table decides which role the request needs.
     async fn send(
         &self,
         method: Method,
         path: &str,
-        body: Option<&Value>,
+        body: Option<Value>,
         precondition: Option<HeaderName>,
-    ) -> ActionResult {
-        let body = body.map(Value::to_string).unwrap_or_default().into_bytes();
+    ) -> Result<Bytes, ApiError> {
+        let body = body.as_ref().map(Value::to_string).unwrap_or_default().into_bytes();
         let length = HeaderValue::from(body.len());
         let mut request: Request = Request::with_payload(body.into());
         let head = request.head_mut();
@@ -119,11 +124,10 @@ impl<'a> Context<'a> {
             Call { caller: self.call.caller.clone(), query: request.uri().query().map(str::to_owned), ..self.call };
         let response = Box::pin(call.dispatch(&mut request, method, endpoint)).await;
         let response = response.unwrap_or_else(|problem| problem_response(&request, problem));
-        let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let text = |name: &str| json[name].as_str().unwrap_or_default();
-        match response.status() {
-            status if status.is_success() => Ok(json),
-            status => Err(ApiError::from_problem(status, text("code"), text("detail"))),
+        if response.status().is_success() {
+            return Ok(response.into_body());
         }
+        let problem: api::Problem = decode(response.body()).unwrap_or_default();
+        Err(ApiError::from_problem(response.status(), &problem.code, &problem.detail))
     }
 }

@@ -3,15 +3,19 @@
 use super::{
     ActionResult,
     attributes::{Attributes, Owner, new_attributes},
-    context::{Context, encoded, items},
+    context::{Context, encoded},
+    draft::{Draft, set_field},
     error::{ALREADY_EXISTS, ApiError, NOT_FOUND},
     parameters::Parameters,
     policies::NewPriority,
 };
 use actix_http::Method;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use rollcall_resources::{EnhancementRuleKind, ResourceKind as _};
+use rollcall_api_model as api;
+use rollcall_resources::{EnhancementRuleKind, ResourceKind};
 use serde_json::{Map, Value, json};
+
+type Rule = <EnhancementRuleKind as ResourceKind>::Body;
 
 const ACTIVE: u8 = 1;
 const INACTIVE: u8 = 2;
@@ -28,35 +32,34 @@ fn path(name: &str) -> String {
     format!("{}/{}", EnhancementRuleKind::PATH, encoded(name))
 }
 
-async fn listed(context: &Context<'_>) -> Result<Vec<(Value, Attributes)>, ApiError> {
-    let rules = context.get(EnhancementRuleKind::PATH).await?;
+async fn listed(context: &Context<'_>) -> Result<Vec<(Rule, Attributes)>, ApiError> {
+    let rules: api::Resources<Rule> = context.get(EnhancementRuleKind::PATH).await?;
     context.read(|state| {
-        let attributes = |rule: &Value| Owner::Rule.attributes_of(state, rule["name"].as_str().unwrap_or_default());
-        items(&rules["items"]).iter().map(|rule| (rule.clone(), attributes(rule))).collect()
+        rules.items.iter().map(|rule| (rule.fields.clone(), Owner::Rule.attributes_of(state, &rule.name))).collect()
     })
 }
 
-fn find(all: &[(Value, Attributes)], id: u64) -> Result<(Value, Attributes), ApiError> {
+fn find(all: &[(Rule, Attributes)], id: u64) -> Result<(Rule, Attributes), ApiError> {
     let found = all.iter().find(|(_, attributes)| attributes.id == Some(id)).cloned();
     found.ok_or_else(|| ApiError::new(NOT_FOUND, format!("there is no rule with Id {id}")))
 }
 
+fn base64_json(parameters: &Parameters, name: &str) -> Result<Option<Value>, ApiError> {
+    let Some(text) = parameters.optional_text(name)? else { return Ok(None) };
+    let decoded = STANDARD.decode(text).ok().and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+    decoded.map(Some).ok_or_else(|| ApiError::invalid(format!("{name} must be JSON in Base64")))
+}
+
 /// Copies the given parameters into the body of a rule.
-fn set_fields(mut rule: Value, parameters: &Parameters) -> ActionResult {
-    for (parameter, field) in [("Condition", "condition"), ("Actions", "actions")] {
-        if let Some(text) = parameters.optional_text(parameter)? {
-            let decoded = STANDARD.decode(text).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-            rule[field] = decoded.ok_or_else(|| ApiError::invalid(format!("{parameter} must be JSON in Base64")))?;
-        }
-    }
-    for (parameter, field) in [("Priority", "priority"), ("Remark", "remark")] {
-        if let Some(value) = parameters.optional(parameter)? {
-            rule[field] = value;
-        }
-    }
+fn set_fields(rule: Rule, parameters: &Parameters) -> Result<Draft<Rule>, ApiError> {
+    let mut rule = Draft::new(rule);
+    set_field!(rule.condition, base64_json(parameters, "Condition")?);
+    set_field!(rule.actions, base64_json(parameters, "Actions")?);
+    set_field!(rule.priority, parameters.optional("Priority")?);
+    set_field!(rule.remark, parameters.optional("Remark")?);
     match parameters.optional("Status")? {
         None | Some(0) => {}
-        Some(status @ (ACTIVE | INACTIVE)) => rule["enabled"] = json!(status == ACTIVE),
+        Some(status @ (ACTIVE | INACTIVE)) => rule.body.enabled = status == ACTIVE,
         Some(_) => return Err(ApiError::invalid("Status must be 1 (active) or 2 (inactive)")),
     }
     Ok(rule)
@@ -67,8 +70,14 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
     for required in ["Condition", "Actions", "Priority"] {
         parameters.required::<Value>(required)?;
     }
-    let (rule, attributes) =
-        (set_fields(json!({"enabled": false}), parameters)?, new_attributes(context, &name, String::new())?);
+    let (condition, actions) = (Default::default(), Default::default());
+    let blank = Rule { condition, actions, priority: 0, enabled: false, remark: String::new() };
+    let mut rule = json!(set_fields(blank, parameters)?);
+    // An empty string counts as omitted, which the handler reports as a missing field.
+    if let (None, Some(fields)) = (parameters.optional_text("Actions")?, rule.as_object_mut()) {
+        fields.remove("actions");
+    }
+    let attributes = new_attributes(context, &name, String::new())?;
     context.create(Method::PUT, &path(&name), &rule, ALREADY_EXISTS).await?;
     Owner::Rule.store(context, &attributes).await?;
     Ok(json!({"InstanceId": context.instance_id, "Id": attributes.id}))
@@ -77,8 +86,7 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
 pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let (rule, attributes) = find(&listed(context).await?, parameters.required("Id")?)?;
     let name = parameters.optional_text("RuleName")?.unwrap_or_else(|| attributes.object.clone());
-    let mut rule = set_fields(rule, parameters)?;
-    rule["name"] = json!(name);
+    let rule = set_fields(rule, parameters)?;
     if name == attributes.object {
         context.update(&path(&name), &rule, NOT_FOUND).await?;
     } else {
@@ -102,7 +110,7 @@ pub(super) async fn set_priorities(context: &Context<'_>, parameters: &Parameter
     }
     let rules = changes.iter().map(|change| find(&all, change.id)).collect::<Result<Vec<_>, _>>()?;
     for ((mut rule, attributes), change) in rules.into_iter().zip(changes) {
-        rule["priority"] = json!(change.priority);
+        rule.priority = change.priority;
         context.update(&path(&attributes.object), &rule, NOT_FOUND).await?;
     }
     Ok(json!({}))
@@ -119,17 +127,17 @@ fn encode(fields: &Value) -> String {
 
 pub(super) async fn list(context: &Context<'_>, _: &Parameters) -> ActionResult {
     let mut rules = listed(context).await?;
-    rules.sort_by_key(|(rule, _)| rule["priority"].as_u64());
-    let show = |(rule, attributes): (Value, Attributes)| {
+    rules.sort_by_key(|(rule, _)| rule.priority);
+    let show = |(rule, attributes): (Rule, Attributes)| {
         json!({
             "Id": attributes.id,
             "InstanceId": context.instance_id,
             "RuleName": attributes.object,
-            "Condition": encode(&rule["condition"]),
-            "Actions": encode(&rule["actions"]),
-            "Priority": rule["priority"],
-            "Status": if rule["enabled"] == true { ACTIVE } else { INACTIVE },
-            "Remark": rule["remark"],
+            "Condition": encode(&json!(rule.condition)),
+            "Actions": encode(&json!(rule.actions)),
+            "Priority": rule.priority,
+            "Status": if rule.enabled { ACTIVE } else { INACTIVE },
+            "Remark": rule.remark,
             "CreatedTime": attributes.created_at,
             "UpdateTime": attributes.updated_at,
         })

@@ -2,12 +2,13 @@
 
 use super::{
     ActionResult,
-    context::{Context, encoded, items},
+    context::{Context, encoded},
     error::{ALREADY_EXISTS, ApiError, NOT_FOUND},
     parameters::{Paging, Parameters},
 };
 use crate::identities::{query_all, with_keys, without_keys};
 use actix_http::Method;
+use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_identities::IdentityPageQuery;
@@ -26,7 +27,7 @@ fn path(parameters: &Parameters) -> Result<String, ApiError> {
     Ok(format!("device-identities/{}", encoded(&parameters.text("DeviceId")?)))
 }
 
-fn body(parameters: &Parameters) -> ActionResult {
+fn body(parameters: &Parameters) -> Result<api::GivenIdentity, ApiError> {
     // The SDKs declare a string, and the documentation gives both numbers and names.
     let status =
         parameters.optional::<Value>("Status")?.map(|status| status.as_str().map_or(status.to_string(), String::from));
@@ -38,26 +39,27 @@ fn body(parameters: &Parameters) -> ActionResult {
     };
     let properties = parameters.optional::<Vec<Property>>("PropagatingProperties")?;
     let renamed = |all: Vec<Property>| {
-        all.into_iter().map(|one| json!({"name": one.key, "value": one.value})).collect::<Vec<_>>()
+        all.into_iter().map(|one| api::UserProperty { name: one.key, value: one.value }).collect::<Vec<_>>()
     };
-    Ok(json!({
-        "enabled": enabled,
-        "primary_key": parameters.optional_text("PrimaryKey")?,
-        "secondary_key": parameters.optional_text("SecondaryKey")?,
-        "properties": properties.map(renamed),
-    }))
+    Ok(api::GivenIdentity {
+        enabled,
+        primary_key: parameters.optional_text("PrimaryKey")?,
+        secondary_key: parameters.optional_text("SecondaryKey")?,
+        properties: properties.map(renamed),
+        ..Default::default()
+    })
 }
 
-fn show(context: &Context<'_>, identity: &Value) -> Value {
-    let property = |one: &Value| json!({"Key": one["name"], "Value": one["value"]});
+fn show(context: &Context<'_>, identity: &api::DeviceIdentity) -> Value {
+    let property = |one: &api::UserProperty| json!({"Key": one.name, "Value": one.value});
     json!({
         "InstanceId": context.instance_id,
-        "DeviceId": identity["client_id"],
-        "Status": if identity["enabled"] == true { 1 } else { 2 },
-        "PrimaryKey": identity["primary_key"],
-        "SecondaryKey": identity["secondary_key"],
-        "CreatedTime": identity["created_at"],
-        "PropagatingProperties": items(&identity["properties"]).iter().map(property).collect::<Vec<_>>(),
+        "DeviceId": identity.client_id,
+        "Status": if identity.enabled { 1 } else { 2 },
+        "PrimaryKey": identity.primary_key,
+        "SecondaryKey": identity.secondary_key,
+        "CreatedTime": identity.created_at,
+        "PropagatingProperties": identity.properties.iter().map(property).collect::<Vec<_>>(),
     })
 }
 
@@ -75,7 +77,12 @@ pub(super) async fn delete(context: &Context<'_>, parameters: &Parameters) -> Ac
 
 pub(super) async fn describe(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let collection = if context.is_admin() { "device-keys" } else { "device-identities" };
-    Ok(show(context, &context.get(&format!("{collection}/{}", encoded(&parameters.text("DeviceId")?))).await?))
+    Ok(show(
+        context,
+        &context
+            .get::<api::DeviceIdentity>(&format!("{collection}/{}", encoded(&parameters.text("DeviceId")?)))
+            .await?,
+    ))
 }
 
 /// Lists partition by partition, so that an offset needs only the partitions' counts.
@@ -99,5 +106,5 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
     } else {
         without_keys
     };
-    Ok(json!({"Data": found.into_iter().map(|(id, one)| show(context, &json!(view(&id, one)))).collect::<Vec<_>>()}))
+    Ok(json!({"Data": found.into_iter().map(|(id, one)| show(context, &view(&id, one))).collect::<Vec<_>>()}))
 }

@@ -1,27 +1,23 @@
 //! The actions that describe the cluster as an instance.
 
-use super::{
-    ActionResult,
-    attributes::Owner,
-    context::{Context, items},
-    parameters::Parameters,
-};
+use super::{ActionResult, attributes::Owner, context::Context, parameters::Parameters};
+use rollcall_api_model as api;
 use serde_json::{Value, json};
 
 /// Returns the fields that an instance has both in the list and on its own. A limit of 0 means unlimited.
 async fn common_fields(context: &Context<'_>) -> Result<(Value, u64), super::ApiError> {
-    let (cluster, quota) = (context.get("cluster").await?, context.get("quota").await?);
-    let limit = |name: &str| items(&quota["limits"]).iter().find(|one| one["name"] == name).map(|one| &one["limit"]);
+    let (cluster, quota): (api::Cluster, api::Quota) = (context.get("cluster").await?, context.get("quota").await?);
+    let limit = |name: &str| quota.limits.iter().find(|one| one.name == name).map(|one| one.limit);
     let fields = json!({
         "InstanceId": context.instance_id,
-        "InstanceName": cluster["name"],
-        "InstanceStatus": if cluster["missing_quorum"].is_null() { "RUNNING" } else { "ABNORMAL" },
+        "InstanceName": cluster.name,
+        "InstanceStatus": if cluster.missing_quorum.is_none() { "RUNNING" } else { "ABNORMAL" },
         "TopicNum": Owner::Topic.all(context)?.len(),
         "TpsLimit": limit("messages_per_second"),
         "ClientNumLimit": limit("connections"),
         "MaxSubscription": limit("subscriptions"),
     });
-    Ok((fields, cluster["formed_at"].as_u64().unwrap_or_default()))
+    Ok((fields, cluster.formed_at))
 }
 
 pub(super) async fn describe(context: &Context<'_>, _: &Parameters) -> ActionResult {

@@ -2,12 +2,13 @@
 
 use super::{
     ActionResult,
-    context::{Context, encoded, items},
+    context::{Context, encoded},
     error::ApiError,
     parameters::{Paging, Parameters},
 };
 use crate::integration::run;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rollcall_api_model as api;
 use rollcall_contracts::filter_matches;
 use rollcall_resources::integration::HistoryQuery;
 use rollcall_types::{Record, check_topic_filter, check_topic_name};
@@ -35,16 +36,15 @@ pub(super) async fn publish(context: &Context<'_>, parameters: &Parameters) -> A
         (None, None) => return Err(ApiError::missing("TargetTopic or TargetClientId")),
         _ => return Err(ApiError::invalid("TargetClientId cannot be combined with TargetTopic or Retain")),
     };
-    let field = match parameters.optional_text("Encoding")?.as_deref() {
-        None | Some("plain") => "payload",
-        Some("base64") => "payload_base64",
+    let is_base64 = match parameters.optional_text("Encoding")?.as_deref() {
+        None | Some("plain") => false,
+        Some("base64") => true,
         Some(_) => return Err(ApiError::invalid("Encoding must be plain or base64")),
     };
     let (qos, payload) = (parameters.optional("Qos")?.unwrap_or(1_u8), parameters.required::<String>("Payload")?);
-    context
-        .post("messages", &json!({"topic": topic, "qos": qos, "retain": retain, field: payload}))
-        .await
-        .map(|_| json!({}))
+    let (payload, payload_base64) = if is_base64 { (None, Some(payload)) } else { (Some(payload), None) };
+    let message = api::GivenMessage { topic, payload, payload_base64, qos, retain, ..Default::default() };
+    context.post("messages", &message).await.map(|_| json!({}))
 }
 
 /// Returns up to `limit` matching messages, oldest first, as `show` renders them.
@@ -129,36 +129,33 @@ fn utc_time(unix_ms: u64) -> Option<String> {
 }
 
 pub(super) async fn details(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let message = context.get(&format!("messages/{}", encoded(&parameters.text("MessageId")?))).await?;
+    let api::Record { id, at, client_id, message, .. } =
+        context.get(&format!("messages/{}", encoded(&parameters.text("MessageId")?))).await?;
     let fields = json!({
-        "MessageId": message["id"],
-        "Body": message.get("payload").unwrap_or(&message["payload_base64"]),
-        "StoreTimestamp": message["at"],
-        "ClientId": message["client_id"],
-        "Qos": message["qos"].to_string(),
-        "OriginTopic": message["topic"],
-        "Retain": message["retain"],
+        "MessageId": id,
+        "Body": message.payload.as_ref().or(message.payload_base64.as_ref()),
+        "StoreTimestamp": at,
+        "ClientId": client_id,
+        "Qos": message.qos.to_string(),
+        "OriginTopic": message.topic,
+        "Retain": message.retain,
     });
     Ok(show_properties(fields, &message))
 }
 
-pub(super) fn payload_base64(message: &Value) -> Value {
-    message["payload"].as_str().map_or_else(|| message["payload_base64"].clone(), |text| json!(STANDARD.encode(text)))
+pub(super) fn payload_base64(message: &api::Message) -> Option<String> {
+    message.payload.as_ref().map(|text| STANDARD.encode(text)).or_else(|| message.payload_base64.clone())
 }
 
 /// Adds the MQTT 5 properties of a message from `/api/v1` to the output.
-pub(super) fn show_properties(mut output: Value, message: &Value) -> Value {
-    let properties = &message["properties"];
-    for (name, field) in [
-        ("ContentType", "content_type"),
-        ("ResponseTopic", "response_topic"),
-        ("CorrelationData", "correlation_data_base64"),
-        ("MessageExpiryInterval", "message_expiry_interval"),
-        ("PayloadFormatIndicator", "payload_format_indicator"),
-    ] {
-        output[name] = properties[field].clone();
-    }
-    let user = items(&properties["user_properties"]).iter();
-    output["UserProperties"] = user.map(|one| json!({"Key": one["name"], "Value": one["value"]})).collect();
+pub(super) fn show_properties(mut output: Value, message: &api::Message) -> Value {
+    let properties = &message.properties;
+    output["ContentType"] = json!(properties.content_type);
+    output["ResponseTopic"] = json!(properties.response_topic);
+    output["CorrelationData"] = json!(properties.correlation_data_base64);
+    output["MessageExpiryInterval"] = json!(properties.message_expiry_interval);
+    output["PayloadFormatIndicator"] = json!(properties.payload_format_indicator);
+    let user = properties.user_properties.iter();
+    output["UserProperties"] = user.map(|one| json!({"Key": one.name, "Value": one.value})).collect();
     output
 }

@@ -8,6 +8,7 @@ mod attributes;
 mod certificates;
 mod clients;
 mod context;
+mod draft;
 mod enrichment;
 mod error;
 mod identities;

@@ -4,10 +4,12 @@ use super::{
     ActionResult,
     attributes::{Attributes, Owner, new_attributes, validated},
     context::{Context, encoded},
+    draft::{Draft, set_field},
     error::{ApiError, CONFLICT},
     parameters::Parameters,
 };
 use actix_http::Method;
+use rollcall_api_model as api;
 use rollcall_cluster::{DEFAULT_POLICY, Policy};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -76,7 +78,7 @@ fn position_for(all: &[Listed], own: &str, priority: u32) -> Result<usize, ApiEr
 
 async fn move_to(context: &Context<'_>, name: &str, position: usize) -> Result<(), ApiError> {
     if context.read(|state| state.policies().get(position).is_none_or(|present| present.name != name))? {
-        context.put(&format!("{}/place", path(name)), &json!({ "place": position })).await?;
+        context.put(&format!("{}/place", path(name)), &api::GivenPlace { place: position as u32 }).await?;
     }
     Ok(())
 }
@@ -102,7 +104,7 @@ async fn confirm_position(context: &Context<'_>, name: &str, priority: u32) -> R
 }
 
 /// Copies the given parameters into the body of a policy.
-fn set_fields(mut policy: Value, parameters: &Parameters) -> ActionResult {
+fn set_fields(policy: api::GivenPolicy, parameters: &Parameters) -> Result<Draft<api::GivenPolicy>, ApiError> {
     let list = |name| -> Result<Option<Vec<String>>, ApiError> {
         let split =
             |text: String| text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(String::from).collect();
@@ -111,19 +113,20 @@ fn set_fields(mut policy: Value, parameters: &Parameters) -> ActionResult {
     if parameters.optional::<u32>("PolicyVersion")?.is_some_and(|version| version != 1) {
         return Err(ApiError::invalid("PolicyVersion must be 1"));
     }
-    let mut set = |field, value: Option<Value>| value.into_iter().for_each(|value| policy[field] = value);
-    set("effect", parameters.optional("Effect")?);
-    set("retain", parameters.optional("Retain")?);
-    set("actions", list("Actions")?.map(Value::from));
-    set("resources", list("Resources")?.map(Value::from));
+    let mut policy = Draft::new(policy);
+    set_field!(policy.effect, parameters.optional("Effect")?);
+    set_field!(policy.retain, parameters.optional("Retain")?);
+    set_field!(policy.actions, list("Actions")?.map(Value::from));
+    set_field!(policy.resources, list("Resources")?.map(Value::from));
     let levels =
         list("Qos")?.map(|levels| levels.iter().map(|level| level.parse::<u8>()).collect::<Result<Vec<_>, _>>());
-    set("qos", levels.transpose().map_err(|_| ApiError::invalid("Qos must be a list such as 0,1,2"))?.map(Value::from));
-    for (parameter, field) in [("Username", "username"), ("ClientId", "client_id"), ("Ip", "ip")] {
-        set(
-            field,
-            parameters.optional::<String>(parameter)?.map(|text| json!(Some(text).filter(|text| !text.is_empty()))),
-        );
+    let levels = levels.transpose().map_err(|_| ApiError::invalid("Qos must be a list such as 0,1,2"))?;
+    set_field!(policy.qos, levels.map(Value::from));
+    let api::GivenPolicy { username, client_id, ip, .. } = &mut policy.body;
+    for (parameter, field) in [("Username", username), ("ClientId", client_id), ("Ip", ip)] {
+        if let Some(text) = parameters.optional::<String>(parameter)? {
+            *field = (!text.is_empty()).then_some(text);
+        }
     }
     // Read as a pattern, a regular expression would match nothing, so a deny policy would silently deny nothing.
     let is_expression =
@@ -147,7 +150,18 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
     for required in ["Effect", "Actions"] {
         parameters.text(required)?;
     }
-    let (policy, all) = (set_fields(json!({}), parameters)?, listed(context)?);
+    let blank = api::GivenPolicy {
+        name: None,
+        effect: api::Effect::Deny,
+        actions: Vec::new(),
+        resources: Vec::new(),
+        client_id: None,
+        username: None,
+        ip: None,
+        qos: None,
+        retain: api::RetainCondition::default(),
+    };
+    let (policy, all) = (set_fields(blank, parameters)?, listed(context)?);
     let attributes = new_attributes(context, &name, parameters.optional("Remark")?.unwrap_or_default())?;
     let position = position_for(&all, &name, priority)?;
     context.create(Method::PUT, &path(&name), &policy, DUPLICATE_NAME).await?;
@@ -171,7 +185,7 @@ pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> Ac
     let remark = parameters.optional("Remark")?.unwrap_or_else(|| attributes.remark.clone());
     let priority = new_priority.or(attributes.priority);
     let attributes = validated(Attributes { object: name.clone(), priority, remark, ..attributes.clone() })?;
-    let body = set_fields(json!(Policy { name: name.clone(), ..policy.clone() }), parameters)?;
+    let body = set_fields(api::GivenPolicy::from(Policy { name: name.clone(), ..policy.clone() }), parameters)?;
     if name == *old_name {
         context.update(&path(&name), &body, POLICY_NOT_FOUND).await?;
     } else {

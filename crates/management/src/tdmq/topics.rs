@@ -26,14 +26,14 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
         return Err(ApiError::invalid("Topic must have 3 to 100 letters, digits, '-' and '_'"));
     }
     let topic = new_attributes(context, &name, parameters.optional("Remark")?.unwrap_or_default())?;
-    context.create(Method::PUT, &Owner::Topic.path(&name), &json!(topic), ALREADY_EXISTS).await?;
+    context.create(Method::PUT, &Owner::Topic.path(&name), &topic, ALREADY_EXISTS).await?;
     Ok(json!({"InstanceId": context.instance_id, "Topic": name}))
 }
 
 pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let topic = find(context, parameters)?;
     let topic = Attributes { remark: parameters.optional("Remark")?.unwrap_or(topic.remark), ..topic };
-    context.update(&Owner::Topic.path(&topic.object), &json!(topic), TOPIC_NOT_FOUND).await.map(|_| json!({}))
+    context.update(&Owner::Topic.path(&topic.object), &topic, TOPIC_NOT_FOUND).await.map(|_| json!({}))
 }
 
 pub(super) async fn delete(context: &Context<'_>, parameters: &Parameters) -> ActionResult {

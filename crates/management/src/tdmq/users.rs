@@ -3,15 +3,17 @@
 use super::{
     ActionResult,
     attributes::{Attributes, Owner, new_attributes},
-    context::{Context, encoded, items},
+    context::{Context, encoded},
+    draft::{Draft, set_field},
     error::{ALREADY_EXISTS, ApiError, NOT_FOUND},
     parameters::Parameters,
 };
 use actix_http::Method;
-use serde_json::{Value, json};
+use rollcall_api_model as api;
+use serde_json::json;
 
 /// The kinds of block rules, in the order of `Type` 1 to 3.
-const BLOCK_KINDS: [&str; 3] = ["client_id", "username", "address"];
+const BLOCK_KINDS: [api::BlockKind; 3] = [api::BlockKind::ClientId, api::BlockKind::Username, api::BlockKind::Address];
 
 pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let name = parameters.text("Username")?;
@@ -19,7 +21,7 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
     let password =
         parameters.optional_text("Password")?.ok_or_else(|| ApiError::new("MissingParameter", no_password))?;
     let attributes = new_attributes(context, &name, parameters.optional("Remark")?.unwrap_or_default())?;
-    let user = json!({"role": "client", "password": password});
+    let user = api::GivenUser { username: None, role: Some(api::Role::Client), password: Some(password) };
     context.create(Method::PUT, &format!("users/{}", encoded(&name)), &user, ALREADY_EXISTS).await?;
     // There can be far more users than attributes, so only a remark is worth storing.
     match attributes.remark.is_empty() {
@@ -31,7 +33,7 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
 
 pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let name = parameters.text("Username")?;
-    context.get(&format!("users/{}", encoded(&name))).await?;
+    context.get::<api::UserAlone>(&format!("users/{}", encoded(&name))).await?;
     let stored = context.read(|state| Owner::User.attributes_of(state, &name))?;
     let remark = parameters.optional("Remark")?.unwrap_or(stored.remark);
     Owner::User.store(context, &Attributes { remark, ..stored }).await.map(|()| json!({}))
@@ -55,17 +57,20 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
 }
 
 /// Copies the given parameters into a block rule.
-fn set_block_fields(context: &Context<'_>, mut rule: Value, parameters: &Parameters) -> ActionResult {
-    for (parameter, field) in [("Include", "include"), ("Excludes", "excludes"), ("Remark", "remark")] {
-        if let Some(value) = parameters.optional::<Value>(parameter)? {
-            rule[field] = value;
-        }
-    }
+fn set_block_fields(
+    context: &Context<'_>,
+    rule: api::GivenBlockRule,
+    parameters: &Parameters,
+) -> Result<Draft<api::GivenBlockRule>, ApiError> {
+    let mut rule = Draft::new(rule);
+    set_field!(rule.include, parameters.optional("Include")?);
+    set_field!(rule.excludes, parameters.optional("Excludes")?);
+    set_field!(rule.remark, parameters.optional("Remark")?);
     if let Some(at) = parameters.optional::<i64>("ExpireTime")? {
         if at > 0 && at.unsigned_abs() <= context.now_ms() {
             return Err(ApiError::invalid("ExpireTime must be 0, or a future Unix time in milliseconds"));
         }
-        rule["expires_at"] = json!((at > 0).then_some(at));
+        rule.body.expires_at = (at > 0).then_some(at.unsigned_abs());
     }
     Ok(rule)
 }
@@ -75,14 +80,26 @@ pub(super) async fn create_block_rule(context: &Context<'_>, parameters: &Parame
     let kind =
         parameters.optional::<usize>("Type")?.unwrap_or(1).checked_sub(1).and_then(|index| BLOCK_KINDS.get(index));
     let kind = kind.ok_or_else(|| ApiError::invalid("Type must be 1 (client id), 2 (user name) or 3 (IP address)"))?;
-    let rule = set_block_fields(context, json!({"kind": kind, "include": include}), parameters)?;
+    let rule = api::GivenBlockRule {
+        name: None,
+        kind: *kind,
+        include,
+        excludes: Vec::new(),
+        expires_at: None,
+        expires_in_s: None,
+        remark: String::new(),
+    };
+    let rule = set_block_fields(context, rule, parameters)?;
     context.create(Method::PUT, &format!("block-rules/{}", encoded(&name)), &rule, ALREADY_EXISTS).await?;
     Ok(json!({"InstanceId": context.instance_id, "Name": name}))
 }
 
 pub(super) async fn modify_block_rule(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let path = format!("block-rules/{}", encoded(&parameters.text("Name")?));
-    let rule = set_block_fields(context, context.get(&path).await?, parameters)?;
+    let api::BlockRule { name, kind, include, excludes, expires_at, remark } = context.get(&path).await?;
+    let rule =
+        api::GivenBlockRule { name: Some(name), kind, include, excludes, expires_at, expires_in_s: None, remark };
+    let rule = set_block_fields(context, rule, parameters)?;
     context.update(&path, &rule, NOT_FOUND).await.map(|_| json!({}))
 }
 
@@ -91,16 +108,16 @@ pub(super) async fn delete_block_rule(context: &Context<'_>, parameters: &Parame
 }
 
 pub(super) async fn list_block_rules(context: &Context<'_>, _: &Parameters) -> ActionResult {
-    let show = |rule: &Value| {
+    let show = |rule: &api::BlockRule| {
         json!({
-            "Name": rule["name"],
-            "Type": BLOCK_KINDS.iter().position(|kind| rule["kind"] == *kind).map(|index| index + 1),
-            "Include": rule["include"],
-            "Excludes": rule["excludes"],
-            "ExpireTime": rule["expires_at"].as_u64().unwrap_or(0),
-            "Remark": rule["remark"],
+            "Name": rule.name,
+            "Type": BLOCK_KINDS.iter().position(|kind| rule.kind == *kind).map(|index| index + 1),
+            "Include": rule.include,
+            "Excludes": rule.excludes,
+            "ExpireTime": rule.expires_at.unwrap_or(0),
+            "Remark": rule.remark,
         })
     };
-    let rules: Vec<_> = items(&context.get("block-rules").await?["block_rules"]).iter().map(show).collect();
+    let rules: Vec<_> = context.get::<api::BlockRules>("block-rules").await?.block_rules.iter().map(show).collect();
     Ok(json!({"TotalCount": rules.len(), "Data": rules}))
 }
