@@ -36,6 +36,8 @@ mod resources;
 mod router;
 mod statistics;
 mod tdmq;
+#[cfg(test)]
+mod typescript;
 
 use actix_http::{Request, Response};
 use futures_util::future::LocalBoxFuture;

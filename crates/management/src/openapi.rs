@@ -142,7 +142,12 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         rebalance::cancel,
         resources::kinds,
     ),
-    components(schemas(rollcall_api_model::Problem)),
+    components(schemas(
+        rollcall_api_model::Problem,
+        rollcall_api_model::PacketLine,
+        rollcall_api_model::MessageLine,
+        rollcall_api_model::Notice,
+    )),
     modifiers(&ResourcePaths, &CommonFields),
 )]
 struct Description;
@@ -257,6 +262,18 @@ mod tests {
 
     use super::*;
     use std::collections::BTreeSet;
+
+    #[test]
+    fn console_types_match_the_openapi_document() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../http-gateway/src/console_api.d.ts");
+        let document: serde_json::Value = serde_json::from_slice(&DOCUMENT_JSON).unwrap();
+        let expected = crate::typescript::declarations(&document, crate::path::PREFIX);
+        if std::env::var("ROLLCALL_TEST_REWRITE").is_ok_and(|value| value == "1") {
+            std::fs::write(path, &expected).unwrap();
+        }
+        let found = std::fs::read_to_string(path).unwrap();
+        assert!(found == expected, "{path} is out of date; run the tests once with ROLLCALL_TEST_REWRITE=1");
+    }
 
     #[test]
     fn every_path_that_is_served_is_described_and_every_path_described_is_served() {

@@ -196,7 +196,7 @@ pub(crate) fn ci_checks() -> Vec<Step> {
 
 /// Cargo arguments that select the tests which generate documentation pages and code. With `ROLLCALL_TEST_REWRITE=1`,
 /// these tests write the files instead of comparing them.
-const GENERATOR_TEST_ARGUMENTS: [&str; 18] = [
+const GENERATOR_TEST_ARGUMENTS: [&str; 19] = [
     "test",
     "--workspace",
     "--lib",
@@ -214,6 +214,7 @@ const GENERATOR_TEST_ARGUMENTS: [&str; 18] = [
     "the_page_about_conformance",
     "every_metric_is_described",
     "the_generated_code",
+    "console_types_match",
     "--quiet",
 ];
 

@@ -1,0 +1,1434 @@
+// Generated from the management API's OpenAPI document by `cargo xtask fix`. Do not edit.
+
+declare namespace Api {
+  type AccessKey = {
+    "name"?: string;
+    "remark"?: string;
+    "revision"?: number;
+    "role": "viewer" | "operator" | "admin";
+    "secret_key"?: string;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type AclEntry = {
+    "action": Api.ClaimedAction;
+    "permission": Api.Effect;
+    "qos"?: Array<number> | null;
+    "retain"?: boolean | null;
+    "topics"?: Array<string> | null;
+  };
+  type Action = "connect" | "pub" | "sub";
+  type Alarm = {
+    "message": string;
+    "name": string;
+    "node"?: string | null;
+    "not_ready": boolean;
+    "severity": string;
+    "since": number;
+    "subject": string;
+  };
+  type Alarms = {
+    "alarms": Array<Api.Alarm>;
+    "unanswered": Array<string>;
+  };
+  type AuditPage = {
+    "audit": Array<Api.AuditRecord>;
+    "next"?: number | null;
+  };
+  type AuditRecord = {
+    "action": string;
+    "at": number;
+    "by": string;
+    "detail": string;
+    "node": string;
+    "number": number;
+    "object": string;
+    "source": string;
+  };
+  type Authenticator = {
+    "keys_age_s"?: number | null;
+    "kind": string;
+    "last_error"?: Api.AuthenticatorError | null;
+    "name": string;
+    "state": Api.AuthenticatorState;
+  };
+  type AuthenticatorError = {
+    "age_s": number;
+    "detail": string;
+  };
+  type AuthenticatorState = "ready" | "failing" | "waiting";
+  type Authenticators = {
+    "authenticators": Array<Api.Authenticator>;
+  };
+  type Authorities = {
+    "certificate_authorities": Array<Api.CertificateAuthority>;
+  };
+  type AuthorityState = "ACTIVE" | "INACTIVE";
+  type AutoSubscriptionRule = {
+    "condition"?: {
+      "client_id"?: string;
+      "username"?: string;
+    };
+    "enabled"?: boolean;
+    "name"?: string;
+    "remark"?: string;
+    "revision"?: number;
+    "subscriptions": Array<{
+      "filter": string;
+      "no_local"?: boolean;
+      "qos"?: number;
+      "retain_as_published"?: boolean;
+      "where"?: string | null;
+    }>;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type Backup = string;
+  type BlockKind = "client_id" | "username" | "address";
+  type BlockRule = {
+    "excludes": Array<string>;
+    "expires_at"?: number | null;
+    "include": string;
+    "kind": Api.BlockKind;
+    "name": string;
+    "remark": string;
+  };
+  type BlockRules = {
+    "block_rules": Array<Api.BlockRule>;
+  };
+  type BlockingRecord = {
+    "error"?: string | null;
+    "pending": number;
+    "position": string;
+    "record"?: Api.Record | null;
+  };
+  type BlockingRecords = {
+    "blocking_records": Array<Api.BlockingRecord>;
+  };
+  type Certificate = {
+    "authority": string;
+    "changed_at": number;
+    "client_id"?: string | null;
+    "common_name": string;
+    "id": string;
+    "not_after": number;
+    "not_before": number;
+    "registered_at": number;
+    "serial": string;
+    "source": string;
+    "state": Api.CertificateState;
+  };
+  type CertificateAuthority = {
+    "certificate": string;
+    "changed_at": number;
+    "common_name": string;
+    "id": string;
+    "not_after": number;
+    "not_before": number;
+    "registered_at": number;
+    "state": Api.AuthorityState;
+  };
+  type CertificateState = "ACTIVE" | "INACTIVE" | "REVOKED" | "PENDING_ACTIVATION";
+  type Certificates = {
+    "certificates": Array<Api.Certificate>;
+    "next"?: string | null;
+  };
+  type ClaimedAction = "connect" | "publish" | "subscribe" | "all";
+  type ClearedDeadLetters = {
+    "count": number;
+    "remaining": number;
+  };
+  type Client = {
+    "client_id": string;
+    "epoch"?: number | null;
+    "keep_alive"?: number | null;
+    "last_disconnect"?: Api.LastDisconnect | null;
+    "node"?: string | null;
+    "online": boolean;
+    "protocol_version"?: number | null;
+    "since"?: number | null;
+    "username"?: string | null;
+  };
+  type ClientDetails = {
+    "client_id": string;
+    "connection"?: Api.OpenConnection | null;
+    "connections": Array<Api.RecentConnection>;
+    "findings": Array<Api.Finding>;
+    "presence"?: Api.ClientPresence | null;
+    "queue"?: Api.Queue | null;
+    "refusals": Array<Api.Refusal>;
+    "session"?: Api.Session | null;
+    "subscriptions": Array<Api.Subscription>;
+    "unavailable": Array<string>;
+    "will"?: Api.Will | null;
+  };
+  type ClientPage = {
+    "clients": Array<Api.ListedClient>;
+    "cursor"?: string | null;
+  };
+  type ClientPresence = (Api.Client) & ({
+    "half_open_bound_ms"?: number | null;
+    "index": number;
+    "lease_ms": number;
+    "partition": number;
+  });
+  type Cluster = {
+    "formed_at": number;
+    "id": string;
+    "leader"?: string | null;
+    "lease_ms": number;
+    "members": Array<Api.Node>;
+    "missing_quorum"?: string | null;
+    "missing_redundancy"?: { [key: string]: string } | null;
+    "name": string;
+    "node": string;
+    "partitions": number;
+    "replicas": number;
+    "version": string;
+  };
+  type ConnectionTest = {
+    "connected": boolean;
+    "endpoint": string;
+    "error"?: string | null;
+  };
+  type Connections = {
+    "covered_ms"?: number | null;
+    "events": Array<{ [key: string]: unknown }>;
+    "next"?: string | null;
+    "online_ms"?: number | null;
+    "online_share"?: number | null;
+  };
+  type DeadLetter = {
+    "failed_at": number;
+    "reason": string;
+    "record"?: Api.Record | null;
+  };
+  type DeadLetters = {
+    "dead_letters": Array<Api.DeadLetter>;
+    "next"?: string | null;
+  };
+  type DeviceIdentities = {
+    "device_identities": Array<Api.DeviceIdentity>;
+    "next"?: string | null;
+    "total": number;
+  };
+  type DeviceIdentity = {
+    "client_id": string;
+    "created_at": number;
+    "enabled": boolean;
+    "primary_key"?: string | null;
+    "properties": Array<Api.UserProperty>;
+    "secondary_key"?: string | null;
+  };
+  type Draining = {
+    "draining": boolean;
+  };
+  type Effect = "allow" | "deny";
+  type EnhancementRule = {
+    "actions": {
+      "correlation_data"?: string | null;
+      "message_expiry_interval"?: number | null;
+      "response_topic"?: string | null;
+      "user_property"?: Array<{
+        "key": string;
+        "value": string;
+      }>;
+    };
+    "condition"?: {
+      "client_id"?: string;
+      "topic"?: string;
+      "username"?: string;
+    };
+    "enabled"?: boolean;
+    "name"?: string;
+    "priority"?: number;
+    "remark"?: string;
+    "revision"?: number;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type Explained = {
+    "allowed": boolean;
+    "decided_by": string;
+    "rule"?: string | null;
+    "stored_user": boolean;
+  };
+  type Finding = {
+    "at"?: number | null;
+    "cause": string;
+    "message": string;
+  };
+  type GivenAuthority = {
+    "certificate": string;
+    "state"?: Api.AuthorityState;
+    "verification_certificate"?: string | null;
+  };
+  type GivenAuthorityState = {
+    "state": Api.AuthorityState;
+  };
+  type GivenBlockRule = {
+    "excludes"?: Array<string>;
+    "expires_at"?: number | null;
+    "expires_in_s"?: number | null;
+    "include": string;
+    "kind": Api.BlockKind;
+    "name"?: string | null;
+    "remark"?: string;
+  };
+  type GivenCertificate = {
+    "certificate": string;
+    "client_id"?: string | null;
+    "dry_run"?: boolean;
+    "state"?: Api.CertificateState | null;
+  };
+  type GivenCertificateFields = {
+    "common_name"?: string | null;
+    "country"?: string | null;
+    "organization"?: string | null;
+    "organizational_unit"?: string | null;
+    "serial_number"?: string | null;
+    "state"?: string | null;
+  };
+  type GivenCertificateState = {
+    "state": Api.CertificateState;
+  };
+  type GivenIdentity = {
+    "client_id"?: string | null;
+    "created_at"?: number | null;
+    "enabled"?: boolean | null;
+    "primary_key"?: string | null;
+    "properties"?: Array<Api.UserProperty> | null;
+    "regenerate"?: Array<Api.KeyName>;
+    "secondary_key"?: string | null;
+  };
+  type GivenImportedUser = {
+    "password"?: string | null;
+    "password_hash"?: string | null;
+    "username": string;
+  };
+  type GivenMessage = {
+    "client_id"?: string | null;
+    "dry_run"?: boolean;
+    "payload"?: string | null;
+    "payload_base64"?: string | null;
+    "properties"?: Api.Properties;
+    "qos"?: number;
+    "retain"?: boolean;
+    "topic": string;
+  };
+  type GivenPassword = {
+    "password": string;
+  };
+  type GivenPlace = {
+    "place": number;
+  };
+  type GivenPolicy = {
+    "actions": Array<Api.Action>;
+    "client_id"?: string | null;
+    "effect": Api.Effect;
+    "ip"?: string | null;
+    "name"?: string | null;
+    "qos"?: Array<number> | null;
+    "resources"?: Array<string>;
+    "retain"?: number;
+    "username"?: string | null;
+  };
+  type GivenPolicyChange = {
+    "delete"?: string | null;
+    "dry_run"?: boolean;
+    "move"?: string | null;
+    "place"?: number | null;
+    "set"?: Array<Api.GivenPolicy> | null;
+  };
+  type GivenPolicyImport = {
+    "dry_run"?: boolean;
+    "place"?: number | null;
+    "policies": Array<Api.GivenPolicy>;
+    "prefix": string;
+    "replace"?: boolean;
+  };
+  type GivenQuestion = {
+    "acl"?: Array<Api.AclEntry> | null;
+    "action": Api.Action;
+    "certificate"?: Api.GivenCertificateFields | null;
+    "client_id"?: string | null;
+    "ip"?: string | null;
+    "qos"?: number;
+    "retain"?: boolean;
+    "role"?: Api.Role | null;
+    "superuser"?: boolean;
+    "topic"?: string | null;
+    "username"?: string;
+  };
+  type GivenSubscription = {
+    "filter"?: string | null;
+    "no_local"?: boolean;
+    "qos"?: number;
+    "retain_as_published"?: boolean;
+    "subscription_id"?: number | null;
+    "where"?: string | null;
+  };
+  type GivenToken = {
+    "expires_at"?: number | null;
+    "expires_in_s"?: number | null;
+    "remark"?: string;
+    "role": Api.Role;
+  };
+  type GivenUser = {
+    "password"?: string | null;
+    "role"?: Api.Role | null;
+    "username"?: string | null;
+  };
+  type GivenUserDeletion = {
+    "usernames": Array<string>;
+  };
+  type GivenUserImport = {
+    "dry_run"?: boolean;
+    "replace"?: boolean;
+    "users": Array<Api.GivenImportedUser>;
+  };
+  type HistorySetting = {
+    "age_s"?: number;
+    "bytes_max"?: number;
+    "connections"?: boolean;
+    "filters"?: Array<string>;
+    "name"?: string;
+    "revision"?: number;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type IdentityLines = string;
+  type Imported = {
+    "created": number;
+    "unchanged": number;
+    "updated": number;
+  };
+  type ImportedPolicies = {
+    "place": number;
+    "result": string;
+  };
+  type ImportedUser = {
+    "detail"?: string | null;
+    "result": string;
+    "role"?: Api.Role | null;
+    "username": string;
+  };
+  type ImportedUsers = {
+    "users": Array<Api.ImportedUser>;
+  };
+  type Issued = (Api.Token) & ({
+    "token": string;
+  });
+  type KeyName = "primary_key" | "secondary_key";
+  type LastDisconnect = {
+    "at": number;
+    "reason": string;
+  };
+  type Leaving = {
+    "leaving": boolean;
+  };
+  type Level = {
+    "directives": string;
+  };
+  type Limit = {
+    "demand": number;
+    "granted": number;
+    "limit": number;
+    "name": string;
+    "nodes": Array<Api.Part>;
+  };
+  type ListedClient = (Api.Client) & ({
+    "index": number;
+    "partition": number;
+  });
+  type Load = {
+    "connects_per_second": number;
+    "dropped_per_second": number;
+    "online": number;
+    "queries_per_second": number;
+    "queued_messages": number;
+    "received_per_second": number;
+    "refused_per_second": number;
+    "sent_per_second": number;
+    "sessions": number;
+    "subscriptions": number;
+  };
+  type LoadPoint = (Api.Load) & ({
+    "at": number;
+  });
+  type Message = {
+    "payload"?: string | null;
+    "payload_base64"?: string | null;
+    "properties": Api.Properties;
+    "qos": number;
+    "retain": boolean;
+    "topic": string;
+  };
+  type MessageLine = (Api.Message) & ({
+    "at": number;
+  });
+  type Messages = {
+    "messages": Array<Api.Record>;
+    "next"?: string | null;
+  };
+  type Node = {
+    "alive": boolean;
+    "draining": boolean;
+    "id": number;
+    "incarnation"?: number | null;
+    "leaving": boolean;
+    "mesh": string;
+    "name": string;
+    "partitions": number;
+    "votes": boolean;
+    "zone"?: string | null;
+  };
+  type NodeLoad = (Api.Load) & ({
+    "node": string;
+  });
+  type Nodes = {
+    "nodes": Array<Api.Node>;
+  };
+  type Notice = {
+    "message": string;
+    "notice": string;
+  };
+  type OpenConnection = {
+    "address": string;
+    "connected_at": number;
+    "in_flight": number;
+    "keep_alive": number;
+    "node": string;
+    "protocol_version": number;
+    "username": string;
+  };
+  type PacketLine = {
+    "address": string;
+    "at": number;
+    "client_id": string;
+    "direction": string;
+    "node": string;
+    "packet": string;
+    "payload"?: string | null;
+    "payload_base64"?: string | null;
+    "summary": string;
+    "topic"?: string | null;
+  };
+  type Part = {
+    "demand": number;
+    "granted": number;
+    "id": number;
+    "node"?: string | null;
+  };
+  type Partition = {
+    "lags": Array<number | null>;
+    "leader"?: number | null;
+    "moving": boolean;
+    "partition": number;
+    "replicas": Array<number>;
+  };
+  type Partitions = {
+    "partitions": Array<Api.Partition>;
+  };
+  type Policies = {
+    "policies": Array<Api.Policy>;
+    "unreachable"?: Array<Api.UnreachablePolicy>;
+  };
+  type Policy = {
+    "actions": Array<Api.Action>;
+    "client_id"?: string | null;
+    "effect": Api.Effect;
+    "ip"?: string | null;
+    "name": string;
+    "qos": Array<number>;
+    "resources": Array<string>;
+    "retain": number;
+    "username"?: string | null;
+  };
+  type PolicyChangeResult = {
+    "impact"?: Api.PolicyImpact | null;
+    "order": Array<string>;
+    "unreachable": Array<Api.UnreachablePolicy>;
+    "with_share_prefix": Array<string>;
+  };
+  type PolicyImpact = {
+    "clients_affected": number;
+    "clients_checked": number;
+    "clients_losing_connect": number;
+    "clients_losing_publish": number;
+    "complete": boolean;
+    "examples": Array<string>;
+    "subscriptions_removed": number;
+    "subscriptions_resumed": number;
+    "subscriptions_suspended": number;
+    "unanswered": Array<string>;
+  };
+  type Problem = {
+    "code": string;
+    "detail": string;
+    "may_have_happened"?: boolean | null;
+    "position"?: number | null;
+    "status": number;
+    "title": string;
+    "type": string;
+  };
+  type Properties = {
+    "content_type"?: string | null;
+    "correlation_data_base64"?: string | null;
+    "message_expiry_interval"?: number | null;
+    "payload_format_indicator"?: number | null;
+    "response_topic"?: string | null;
+    "user_properties"?: Array<Api.UserProperty>;
+  };
+  type Published = {
+    "matched": boolean;
+  };
+  type Queue = {
+    "messages": Array<Api.QueuedMessage>;
+    "total": number;
+  };
+  type QueuedMessage = (Api.Message) & ({
+    "bytes": number;
+  });
+  type Quota = {
+    "burst_percent": number;
+    "limits": Array<Api.Limit>;
+  };
+  type Rebalance = {
+    "coordinator": string;
+    "disconnected": number;
+    "include_clean_sessions": boolean;
+    "rate": number;
+    "reason"?: string | null;
+    "reconnected": number;
+    "started_at": number;
+    "state": string;
+  };
+  type RebalanceNode = {
+    "available": number;
+    "connections": number;
+    "node": string;
+  };
+  type RebalanceRequest = {
+    "include_clean_sessions"?: boolean;
+    "rate"?: number | null;
+  };
+  type RebalanceResponse = {
+    "nodes": Array<Api.RebalanceNode>;
+    "rebalance"?: Api.Rebalance | null;
+    "unanswered": Array<string>;
+  };
+  type RecentConnection = {
+    "address": string;
+    "connected_at": number;
+    "disconnected_at"?: number | null;
+    "node": string;
+    "reason"?: string | null;
+  };
+  type Recipient = {
+    "client_id": string;
+    "reason"?: string | null;
+    "result": string;
+    "steps": Array<Api.TraceStep>;
+  };
+  type Record = (Api.Message) & ({
+    "address": string;
+    "at": number;
+    "client_id": string;
+    "id": string;
+    "username": string;
+  });
+  type Refusal = {
+    "action": string;
+    "address": string;
+    "at": number;
+    "cause": string;
+    "client_id"?: string | null;
+    "code": string;
+    "node": string;
+    "rule"?: string | null;
+    "times": number;
+    "topic"?: string | null;
+    "username"?: string | null;
+    "why": string;
+  };
+  type Refusals = {
+    "refusals": Array<Api.Refusal>;
+    "unanswered": Array<string>;
+  };
+  type ResourceKindInfo = {
+    "body_bytes_max": number;
+    "count": number;
+    "count_max": number;
+    "description": string;
+    "example": { [key: string]: unknown };
+    "kind": string;
+    "read_role": string;
+    "secret_fields": Array<string>;
+    "singular": string;
+    "write_role": string;
+  };
+  type ResourceKinds = {
+    "kinds": Array<Api.ResourceKindInfo>;
+  };
+  type ResourceWarning = {
+    "code": string;
+    "field": string;
+    "message": string;
+  };
+  type Restored = {
+    "accounts": number;
+    "backup": string;
+    "clients": number;
+    "cluster": string;
+    "device_identities": number;
+    "messages": number;
+    "queued_messages": number;
+    "sessions": number;
+    "warnings"?: Array<string>;
+  };
+  type Resync = {
+    "client_ids"?: Array<string>;
+  };
+  type RetainedMessages = {
+    "cursor"?: string | null;
+    "retained": Array<Api.Message>;
+  };
+  type Role = "client" | "viewer" | "operator" | "admin";
+  type Rule = {
+    "enabled"?: boolean;
+    "name"?: string;
+    "remark"?: string;
+    "revision"?: number;
+    "sinks": Array<string>;
+    "sql": string;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type RuleCounterList = {
+    "rules": Array<Api.RuleCounters>;
+    "unanswered": Array<string>;
+  };
+  type RuleCounters = {
+    "failed": number;
+    "filtered": number;
+    "matched": number;
+    "name": string;
+  };
+  type RuleTest = {
+    "message": Api.GivenMessage;
+    "sql": string;
+    "username"?: string;
+  };
+  type RuleTestResult = {
+    "matched": boolean;
+    "output"?: { [key: string]: unknown } | null;
+    "rejected_by"?: string | null;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type Session = {
+    "client_id": string;
+    "connected": boolean;
+    "dropped_messages": number;
+    "expires_in_ms"?: number | null;
+    "expiry_s": number;
+    "queued_bytes": number;
+    "queued_messages": number;
+    "subscriptions": number;
+    "username": string;
+  };
+  type Sessions = {
+    "next"?: string | null;
+    "sessions": Array<Api.Session>;
+  };
+  type SetOfTDMQAttributes = {
+    "created_at"?: number | null;
+    "id"?: number | null;
+    "name"?: string;
+    "object"?: string;
+    "priority"?: number | null;
+    "remark"?: string;
+    "revision"?: number;
+    "updated_at"?: number | null;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type SharedGroup = {
+    "condition_id"?: string | null;
+    "filter": string;
+    "group": string;
+    "lag": number;
+    "members": Array<Api.SharedGroupMember>;
+    "more_members": boolean;
+  };
+  type SharedGroupMember = {
+    "client_id": string;
+    "connected": boolean;
+    "lag": number;
+    "node": string;
+  };
+  type SharedGroups = {
+    "next"?: string | null;
+    "shared_groups": Array<Api.SharedGroup>;
+    "unanswered": Array<string>;
+  };
+  type Sink = ({
+    "batch_records"?: number;
+    "enabled"?: boolean;
+    "key"?: string;
+    "name"?: string;
+    "remark"?: string;
+    "revision"?: number;
+    "spool_bytes_max"?: number;
+    "topic"?: string | null;
+    "type": "http" | "kafka" | "mqtt" | "rocketmq";
+    "value"?: string | null;
+    "warnings"?: Array<Api.ResourceWarning>;
+    "when_full"?: "reject" | "drop";
+  }) & ({
+    "batch_records"?: number;
+    "concurrency"?: number;
+    "enabled"?: boolean;
+    "headers"?: { [key: string]: string } | null;
+    "key"?: string;
+    "mode"?: "binary" | "structured" | "batch";
+    "password"?: string | null;
+    "remark"?: string;
+    "spool_bytes_max"?: number;
+    "timeout_ms"?: number;
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "token"?: string | null;
+    "topic"?: string | null;
+    "type": "http";
+    "url"?: string;
+    "username"?: string | null;
+    "value"?: string | null;
+    "when_full"?: "reject" | "drop";
+  } | {
+    "batch_records"?: number;
+    "bootstrap_servers"?: Array<string>;
+    "compression"?: "none" | "gzip" | "snappy" | "lz4";
+    "enabled"?: boolean;
+    "key"?: string;
+    "key_partitions"?: number | null;
+    "password"?: string | null;
+    "remark"?: string;
+    "sasl_mechanism"?: "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512";
+    "spool_bytes_max"?: number;
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "topic"?: string | null;
+    "type": "kafka";
+    "username"?: string | null;
+    "value"?: string | null;
+    "when_full"?: "reject" | "drop";
+  } | {
+    "batch_records"?: number;
+    "clear_retain"?: boolean;
+    "client_id"?: string | null;
+    "enabled"?: boolean;
+    "exact_client_id"?: boolean;
+    "keep_alive_s"?: number | null;
+    "key"?: string;
+    "notification"?: {
+      "retain"?: boolean;
+      "topic"?: string;
+    } | null;
+    "packet_bytes_max"?: number | null;
+    "password"?: string | null;
+    "prefixes"?: Array<{
+      "add"?: string;
+      "filter": string;
+      "remove"?: string;
+    }>;
+    "remark"?: string;
+    "resend_retained"?: boolean;
+    "single_connection"?: boolean | null;
+    "source"?: string | null;
+    "spool_bytes_max"?: number;
+    "strict_order"?: boolean;
+    "timeout_ms"?: number;
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "topic"?: string | null;
+    "type": "mqtt";
+    "url"?: string;
+    "username"?: string | null;
+    "value"?: string | null;
+    "version"?: "5" | "3.1.1";
+    "when_full"?: "reject" | "drop";
+  } | {
+    "access_key"?: string | null;
+    "batch_records"?: number;
+    "batch_requests"?: boolean;
+    "enabled"?: boolean;
+    "endpoint"?: string;
+    "key"?: string;
+    "namespace"?: string;
+    "remark"?: string;
+    "secret_key"?: string | null;
+    "spool_bytes_max"?: number;
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "topic"?: string | null;
+    "type": "rocketmq";
+    "value"?: string | null;
+    "when_full"?: "reject" | "drop";
+  });
+  type SinkDrops = {
+    "deleted": number;
+    "expired": number;
+    "spool_full": number;
+  };
+  type SinkStatus = {
+    "accepted": number;
+    "dead": number;
+    "delivered": number;
+    "dropped": Api.SinkDrops;
+    "endpoint": string;
+    "error"?: string | null;
+    "name": string;
+    "oldest_pending_age_ms"?: number | null;
+    "pending": number;
+    "spool_bytes": number;
+    "spool_bytes_max": number;
+    "spool_full": boolean;
+    "state": string;
+  };
+  type Source = ({
+    "enabled"?: boolean;
+    "name"?: string;
+    "qos"?: number | null;
+    "remark"?: string;
+    "retain"?: boolean | null;
+    "revision"?: number;
+    "topic"?: string;
+    "type": "kafka" | "mqtt" | "rocketmq";
+    "warnings"?: Array<Api.ResourceWarning>;
+  }) & ({
+    "bootstrap_servers"?: Array<string>;
+    "enabled"?: boolean;
+    "group_id"?: string | null;
+    "password"?: string | null;
+    "qos"?: number | null;
+    "remark"?: string;
+    "retain"?: boolean | null;
+    "sasl_mechanism"?: "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512";
+    "start_from"?: "earliest" | "latest";
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "topic"?: string;
+    "topics"?: Array<string>;
+    "type": "kafka";
+    "username"?: string | null;
+  } | {
+    "bridge"?: boolean;
+    "clean_session"?: boolean;
+    "client_id"?: string | null;
+    "drop_point_to_point"?: boolean;
+    "enabled"?: boolean;
+    "filters"?: Array<string>;
+    "keep_alive_s"?: number | null;
+    "notification"?: {
+      "retain"?: boolean;
+      "topic"?: string;
+    } | null;
+    "password"?: string | null;
+    "prefixes"?: Array<{
+      "add"?: string;
+      "filter": string;
+      "remove"?: string;
+    }>;
+    "qos"?: number | null;
+    "remark"?: string;
+    "retain"?: boolean | null;
+    "session_expiry_s"?: number;
+    "timeout_ms"?: number;
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "topic"?: string;
+    "type": "mqtt";
+    "url"?: string;
+    "username"?: string | null;
+    "version"?: "5" | "3.1.1";
+  } | {
+    "access_key"?: string | null;
+    "consumer_group"?: string;
+    "enabled"?: boolean;
+    "endpoint"?: string;
+    "namespace"?: string;
+    "qos"?: number | null;
+    "remark"?: string;
+    "retain"?: boolean | null;
+    "secret_key"?: string | null;
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "topic"?: string;
+    "topics"?: Array<string>;
+    "type": "rocketmq";
+  });
+  type SourceDeadLetter = {
+    "failed_at": number;
+    "reason": string;
+    "record": Api.SourceRecord;
+    "truncated": boolean;
+  };
+  type SourceDeadLetters = {
+    "dead_letters": Array<Api.SourceDeadLetter>;
+    "next"?: string | null;
+  };
+  type SourceRecord = (Api.Message) & ({
+    "key": string;
+    "offset"?: number | null;
+    "partition"?: number | null;
+  });
+  type SourceStatus = {
+    "dead": number;
+    "dropped": number;
+    "endpoint": string;
+    "error"?: string | null;
+    "name": string;
+    "not_stored": number;
+    "published": number;
+    "retrying": number;
+    "spool_bytes": number;
+    "spool_bytes_max": number;
+    "state": string;
+  };
+  type Statistics = {
+    "history": Array<Api.LoadPoint>;
+    "interval_ms": number;
+    "nodes": Array<Api.NodeLoad>;
+    "totals": Api.Load;
+    "unanswered": Array<string>;
+  };
+  type Subscription = {
+    "filter": string;
+    "no_local": boolean;
+    "qos": number;
+    "retain_as_published": boolean;
+    "subscription_id"?: number | null;
+    "suspended"?: string | null;
+    "where"?: string | null;
+  };
+  type Subscriptions = {
+    "subscriptions": Array<Api.Subscription>;
+  };
+  type Token = {
+    "created_at": number;
+    "created_by": string;
+    "expires_at"?: number | null;
+    "id": string;
+    "remark": string;
+    "role": Api.Role;
+  };
+  type Tokens = {
+    "tokens": Array<Api.Token>;
+  };
+  type Topic = {
+    "condition_id"?: string | null;
+    "filter": string;
+    "nodes": Array<string>;
+    "subscriptions": number;
+  };
+  type Topics = {
+    "next"?: string | null;
+    "topics": Array<Api.Topic>;
+    "unanswered": Array<string>;
+  };
+  type Trace = {
+    "incomplete": Array<string>;
+    "message": Api.Record;
+    "recipients": Array<Api.Recipient>;
+    "unanswered": Array<string>;
+  };
+  type TraceStep = {
+    "at": number;
+    "event": string;
+    "node": string;
+    "reason"?: string | null;
+  };
+  type UnreachablePolicy = {
+    "name": string;
+    "shadowed_by": Array<string>;
+  };
+  type User = {
+    "role": Api.Role;
+    "username": string;
+  };
+  type UserAlone = {
+    "role": Api.Role;
+    "scram": boolean;
+    "username": string;
+  };
+  type UserLimit = {
+    "inflight"?: number;
+    "name"?: string;
+    "queue_bytes"?: number;
+    "queue_messages"?: number;
+    "revision"?: number;
+    "username"?: string;
+    "username_prefix"?: string;
+    "warnings"?: Array<Api.ResourceWarning>;
+  };
+  type UserProperty = {
+    "name": string;
+    "value": string;
+  };
+  type Users = {
+    "next"?: string | null;
+    "users": Array<Api.User>;
+  };
+  type Will = (Api.Message) & ({
+    "delay_s": number;
+    "due_at"?: number | null;
+  });
+}
+
+interface ApiPaths {
+  "access-keys": {
+    GET: { body: never; response: {
+      "items": Array<Api.AccessKey>;
+    } };
+  };
+  "access-keys/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.AccessKey };
+    PUT: { body: Api.AccessKey; response: Api.AccessKey };
+  };
+  "alarms": {
+    GET: { body: never; response: Api.Alarms };
+  };
+  "audit": {
+    GET: { body: never; response: Api.AuditPage };
+  };
+  "authenticators": {
+    GET: { body: never; response: Api.Authenticators };
+  };
+  "auto-subscription-rules": {
+    GET: { body: never; response: {
+      "items": Array<Api.AutoSubscriptionRule>;
+    } };
+  };
+  "auto-subscription-rules/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.AutoSubscriptionRule };
+    PUT: { body: Api.AutoSubscriptionRule; response: Api.AutoSubscriptionRule };
+  };
+  "backup": {
+    GET: { body: never; response: null };
+    POST: { body: never; response: Api.Restored };
+  };
+  "block-rules": {
+    GET: { body: never; response: Api.BlockRules };
+  };
+  "block-rules/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.BlockRule };
+    PUT: { body: Api.GivenBlockRule; response: Api.BlockRule };
+  };
+  "certificate-authorities": {
+    GET: { body: never; response: Api.Authorities };
+    POST: { body: Api.GivenAuthority; response: Api.CertificateAuthority };
+  };
+  "certificate-authorities/{id}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.CertificateAuthority };
+    PUT: { body: Api.GivenAuthorityState; response: Api.CertificateAuthority };
+  };
+  "certificates": {
+    GET: { body: never; response: Api.Certificates };
+    POST: { body: Api.GivenCertificate; response: Api.Certificate };
+  };
+  "certificates/{id}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Certificate };
+    PUT: { body: Api.GivenCertificateState; response: Api.Certificate };
+  };
+  "clients": {
+    GET: { body: never; response: Api.ClientPage };
+  };
+  "clients/{client_id}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.ClientPresence };
+  };
+  "clients/{client_id}/connections": {
+    GET: { body: never; response: Api.Connections };
+  };
+  "clients/{client_id}/details": {
+    GET: { body: never; response: Api.ClientDetails };
+  };
+  "clients/{client_id}/subscriptions": {
+    GET: { body: never; response: Api.Subscriptions };
+    POST: { body: Api.GivenSubscription; response: Api.Subscription };
+  };
+  "clients/{client_id}/subscriptions/{filter}": {
+    DELETE: { body: never; response: null };
+    PUT: { body: Api.GivenSubscription; response: Api.Subscription };
+  };
+  "clients/{client_id}/will": {
+    GET: { body: never; response: Api.Will };
+  };
+  "cluster": {
+    GET: { body: never; response: Api.Cluster };
+  };
+  "device-identities": {
+    GET: { body: never; response: Api.DeviceIdentities };
+    POST: { body: Api.IdentityLines; response: Api.Imported };
+  };
+  "device-identities/{client_id}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.DeviceIdentity };
+    PUT: { body: Api.GivenIdentity; response: Api.DeviceIdentity };
+  };
+  "device-keys": {
+    GET: { body: never; response: Api.IdentityLines };
+  };
+  "device-keys/{client_id}": {
+    GET: { body: never; response: Api.DeviceIdentity };
+  };
+  "enhancement-rules": {
+    GET: { body: never; response: {
+      "items": Array<Api.EnhancementRule>;
+    } };
+  };
+  "enhancement-rules/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.EnhancementRule };
+    PUT: { body: Api.EnhancementRule; response: Api.EnhancementRule };
+  };
+  "history": {
+    GET: { body: never; response: {
+      "items": Array<Api.HistorySetting>;
+    } };
+  };
+  "history/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.HistorySetting };
+    PUT: { body: Api.HistorySetting; response: Api.HistorySetting };
+  };
+  "log-level": {
+    GET: { body: never; response: Api.Level };
+    PUT: { body: Api.Level; response: Api.Level };
+  };
+  "messages": {
+    GET: { body: never; response: Api.Messages };
+    POST: { body: Api.GivenMessage; response: Api.Published };
+  };
+  "messages/{id}": {
+    GET: { body: never; response: Api.Record };
+  };
+  "messages/{id}/trace": {
+    GET: { body: never; response: Api.Trace };
+  };
+  "nodes": {
+    GET: { body: never; response: Api.Nodes };
+  };
+  "nodes/{name}": {
+    DELETE: { body: never; response: Api.Leaving };
+  };
+  "nodes/{name}/drain": {
+    DELETE: { body: never; response: Api.Draining };
+    POST: { body: never; response: Api.Draining };
+  };
+  "partitions": {
+    GET: { body: never; response: Api.Partitions };
+  };
+  "policies": {
+    GET: { body: never; response: Api.Policies };
+    POST: { body: Api.GivenPolicyImport; response: Api.ImportedPolicies };
+  };
+  "policies/explain": {
+    POST: { body: Api.GivenQuestion; response: Api.Explained };
+  };
+  "policies/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Policy };
+    PUT: { body: Api.GivenPolicy; response: Api.Policy };
+  };
+  "policies/{name}/place": {
+    PUT: { body: Api.GivenPlace; response: null };
+  };
+  "policy-changes": {
+    POST: { body: Api.GivenPolicyChange; response: Api.PolicyChangeResult };
+  };
+  "presence/events": {
+    GET: { body: never; response: null };
+  };
+  "quota": {
+    GET: { body: never; response: Api.Quota };
+  };
+  "rebalance": {
+    DELETE: { body: never; response: Api.RebalanceResponse };
+    GET: { body: never; response: Api.RebalanceResponse };
+    POST: { body: Api.RebalanceRequest; response: Api.RebalanceResponse };
+  };
+  "refusals": {
+    GET: { body: never; response: Api.Refusals };
+  };
+  "resource-kinds": {
+    GET: { body: never; response: Api.ResourceKinds };
+  };
+  "retained": {
+    GET: { body: never; response: Api.RetainedMessages };
+  };
+  "retained/{topic}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Message };
+  };
+  "rule-counters": {
+    GET: { body: never; response: Api.RuleCounterList };
+  };
+  "rules": {
+    GET: { body: never; response: {
+      "items": Array<Api.Rule>;
+    } };
+  };
+  "rules/test": {
+    POST: { body: Api.RuleTest; response: Api.RuleTestResult };
+  };
+  "rules/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Rule };
+    PUT: { body: Api.Rule; response: Api.Rule };
+  };
+  "sessions": {
+    GET: { body: never; response: Api.Sessions };
+  };
+  "sessions/{client_id}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Session };
+  };
+  "sessions/{client_id}/messages": {
+    GET: { body: never; response: Api.Queue };
+  };
+  "shared-groups": {
+    GET: { body: never; response: Api.SharedGroups };
+  };
+  "sinks": {
+    GET: { body: never; response: {
+      "items": Array<Api.Sink>;
+    } };
+  };
+  "sinks/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Sink };
+    PUT: { body: Api.Sink; response: Api.Sink };
+  };
+  "sinks/{name}/blocking-records": {
+    GET: { body: never; response: Api.BlockingRecords };
+  };
+  "sinks/{name}/blocking-records/{position}/skip": {
+    POST: { body: never; response: null };
+  };
+  "sinks/{name}/dead-letters": {
+    DELETE: { body: never; response: Api.ClearedDeadLetters };
+    GET: { body: never; response: Api.DeadLetters };
+  };
+  "sinks/{name}/dead-letters/retry": {
+    POST: { body: never; response: Api.ClearedDeadLetters };
+  };
+  "sinks/{name}/resync": {
+    POST: { body: Api.Resync; response: null };
+  };
+  "sinks/{name}/status": {
+    GET: { body: never; response: Api.SinkStatus };
+  };
+  "sinks/{name}/test": {
+    POST: { body: Api.Sink; response: Api.ConnectionTest };
+  };
+  "sources": {
+    GET: { body: never; response: {
+      "items": Array<Api.Source>;
+    } };
+  };
+  "sources/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Source };
+    PUT: { body: Api.Source; response: Api.Source };
+  };
+  "sources/{name}/dead-letters": {
+    DELETE: { body: never; response: Api.ClearedDeadLetters };
+    GET: { body: never; response: Api.SourceDeadLetters };
+  };
+  "sources/{name}/dead-letters/retry": {
+    POST: { body: never; response: Api.ClearedDeadLetters };
+  };
+  "sources/{name}/status": {
+    GET: { body: never; response: Api.SourceStatus };
+  };
+  "sources/{name}/test": {
+    POST: { body: Api.Source; response: Api.ConnectionTest };
+  };
+  "stats": {
+    GET: { body: never; response: Api.Statistics };
+  };
+  "subscribe": {
+    GET: { body: never; response: string };
+  };
+  "tdmq-attributes": {
+    GET: { body: never; response: {
+      "items": Array<Api.SetOfTDMQAttributes>;
+    } };
+  };
+  "tdmq-attributes/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.SetOfTDMQAttributes };
+    PUT: { body: Api.SetOfTDMQAttributes; response: Api.SetOfTDMQAttributes };
+  };
+  "tokens": {
+    GET: { body: never; response: Api.Tokens };
+    POST: { body: Api.GivenToken; response: Api.Issued };
+  };
+  "tokens/{id}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.Token };
+  };
+  "topics": {
+    GET: { body: never; response: Api.Topics };
+  };
+  "trace": {
+    GET: { body: never; response: string };
+  };
+  "user-deletions": {
+    POST: { body: Api.GivenUserDeletion; response: null };
+  };
+  "user-limits": {
+    GET: { body: never; response: {
+      "items": Array<Api.UserLimit>;
+    } };
+  };
+  "user-limits/{name}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.UserLimit };
+    PUT: { body: Api.UserLimit; response: Api.UserLimit };
+  };
+  "users": {
+    GET: { body: never; response: Api.Users };
+    POST: { body: Api.GivenUserImport; response: Api.ImportedUsers };
+  };
+  "users/{username}": {
+    DELETE: { body: never; response: null };
+    GET: { body: never; response: Api.UserAlone };
+    PUT: { body: Api.GivenUser; response: Api.UserAlone };
+  };
+  "users/{username}/password": {
+    PUT: { body: Api.GivenPassword; response: null };
+  };
+}
