@@ -57,7 +57,10 @@ pub fn metrics(files: &[SourceFile]) -> BTreeMap<String, Metric> {
             for arguments in calls(text, &format!("describe_{kind}")) {
                 let Some(name) = arguments.first().and_then(|first| name_of(first)) else { continue };
                 if let Some(meaning) = arguments.last().and_then(|last| literal(last)) {
-                    found.entry(name).or_default().meaning = meaning;
+                    // A metric that is recorded through a variable is known only by its description.
+                    let metric = found.entry(name).or_default();
+                    metric.kind = (*kind).to_owned();
+                    metric.meaning = meaning;
                 }
             }
         }
@@ -67,7 +70,6 @@ pub fn metrics(files: &[SourceFile]) -> BTreeMap<String, Metric> {
             }
         }
     }
-    found.retain(|_, metric| !metric.kind.is_empty());
     found
 }
 
@@ -202,6 +204,13 @@ fn count(reason: &str) {
 
     fn found() -> BTreeMap<String, Metric> {
         metrics(&[SourceFile { path: "crates/x/src/a.rs".to_owned(), text: CODE.to_owned() }])
+    }
+
+    #[test]
+    fn a_described_metric_is_found_when_a_variable_holds_its_name() {
+        let text = r#"describe_gauge!("rollcall_lag", "the lag"); gauge!(name).set(1.0);"#.to_owned();
+        let found = metrics(&[SourceFile { path: "crates/x/src/a.rs".to_owned(), text }]);
+        assert_eq!(found["rollcall_lag"].kind, "gauge");
     }
 
     #[test]
