@@ -20,7 +20,7 @@ from clients import awaited
 from drill import READY_WITHIN_S, Bounds, Drill
 from kube import NAMESPACE, kubectl, sh
 
-# As docs/operating/drills.md has them.
+# As docs/internals/drills.md has them.
 UNTOUCHED = Bounds(away=0, unanswered=1)
 PLANNED = Bounds(away=5, unanswered=1)
 # The earlier release does not wait for its successors: a stop may cost an election.
@@ -35,12 +35,10 @@ OFFLINE_WITHIN_S = 5 + 1 + 2
 LOG_LINES_MAX = 30
 LAST_TWO = {"rollcall-3", "rollcall-4"}
 
-
 def is_open(address: str, port: int) -> bool:
     with socket.socket() as probe:
         probe.settimeout(1)
         return probe.connect_ex((address, port)) == 0
-
 
 @contextmanager
 def forwarded(line: str, port: int) -> Iterator[None]:
@@ -51,14 +49,12 @@ def forwarded(line: str, port: int) -> Iterator[None]:
         finally:
             os.killpg(shell.pid, signal.SIGTERM)
 
-
 @contextmanager
 def refused_in_time() -> Iterator[None]:
     before, began = kube.pods(), monotonic()
     yield
     assert monotonic() - began < CAUSE_NAMED_WITHIN_S, f"it took {monotonic() - began:.0f} s"
     assert kube.pods() == before, "an upgrade that failed has touched pods"
-
 
 def readme(drill: Drill) -> None:
     """the README's install and test"""
@@ -67,7 +63,6 @@ def readme(drill: Drill) -> None:
     drill.type("helm/rollcall/README.md", "helm test")
     assert " passed" in sh("kubectl logs rollcall-check")
     sh("helm uninstall rollcall")
-
 
 def install(drill: Drill) -> None:
     """install under pod security `restricted`; the commands of the notes"""
@@ -84,7 +79,6 @@ def install(drill: Drill) -> None:
     drill.type("upgrade", "patch secret", drill.fleet.password)
     assert '"message":"configuration"' not in kubectl("logs rollcall-0"), "the defaults are warned of"
 
-
 def helm_test(drill: Drill) -> None:
     """`helm test`; strangers reach MQTT and HTTP alone"""
     drill.type("NOTES", "helm test")
@@ -92,13 +86,11 @@ def helm_test(drill: Drill) -> None:
     for pod in kube.pods().values():
         assert [port for port in (1883, 7400, 8080, 8081) if is_open(pod.address, port)] == [1883, 8080]
 
-
 def delete_one(drill: Drill) -> None:
     """one pod is deleted"""
     drill.visitor("rollcall-1")
     drill.type("drills", "delete pod rollcall-1")
     drill.await_pods(3)
-
 
 def kill_machine(drill: Drill) -> str:
     """a machine dies, and its pod is moved by force"""
@@ -125,13 +117,11 @@ def kill_machine(drill: Drill) -> str:
     drill.await_machines()
     return f"`false` after {offline:.1f} s; in the service for {forgotten:.0f} s; {lines} log lines on a pod"
 
-
 def delete_all(drill: Drill) -> None:
     """all pods are deleted at once"""
     drill.visitor("rollcall-0")
     drill.type("drills", "delete pod --selector")
     drill.await_pods(3)
-
 
 def wrong_settings(drill: Drill) -> None:
     """four upgrades with wrong settings name their causes"""
@@ -146,13 +136,11 @@ def wrong_settings(drill: Drill) -> None:
         assert cause in said, said
     assert "files/absent/key" in drill.type("upgrade", "logs job/rollcall-check-settings")
 
-
 def wrong_image(drill: Drill) -> None:
     """an upgrade to an image that does not exist"""
     with refused_in_time():
         assert "rollcall-pull-image" in drill.type("upgrade", "image.tag", "absent", fails=True)
     assert "rollcall:absent" in drill.type("upgrade", "get events")
-
 
 def change_lease(drill: Drill) -> None:
     """another lease, three pods"""
@@ -161,14 +149,12 @@ def change_lease(drill: Drill) -> None:
     drill.await_pods(3)
     drill.revision = int(re.search(r"REVISION: (\d+)", said)[1])
 
-
 def scale_out(drill: Drill) -> None:
     """3 to 5"""
     before = kube.pods()
     drill.type("scale", "replicas=5")
     drill.await_pods(5)
     assert before.items() <= kube.pods().items(), "a pod has restarted"
-
 
 def change_settings(drill: Drill) -> None:
     """a setting of each section and a new user, five pods"""
@@ -186,7 +172,6 @@ def change_settings(drill: Drill) -> None:
     shown = json.loads(kubectl("exec rollcall-0 -- rollcall config show --json"))
     assert settings.keys() <= {entry["key"] for entry in shown if entry["origin"].startswith("ROLLCALL_")}, shown
 
-
 def drain_machine(drill: Drill) -> None:
     """a machine with two of five pods is drained"""
     used = [pod.machine for pod in kube.pods().values()]
@@ -196,14 +181,12 @@ def drain_machine(drill: Drill) -> None:
     drill.await_pods(5)
     sh(f"kubectl uncordon {machine}")
 
-
 def scale_in(drill: Drill) -> None:
     """5 to 3"""
     drill.visitor("rollcall-3")
     drill.fleet.excused |= LAST_TWO
     assert drill.type("scale", "replicas=3").count("has left") == 2
     drill.await_pods(3)
-
 
 def old_claims(drill: Drill) -> None:
     """3 to 5 over the claims of members that left, then with new ones"""
@@ -215,7 +198,6 @@ def old_claims(drill: Drill) -> None:
     drill.type("scale", "delete pod rollcall-3")
     drill.await_pods(5)
 
-
 def roll_back(drill: Drill) -> None:
     """`kubectl scale` to 4; rollback to three pods and the settings before"""
     drill.fleet.excused |= LAST_TWO
@@ -225,7 +207,6 @@ def roll_back(drill: Drill) -> None:
     drill.type("upgrade", "helm rollback", str(drill.revision))
     drill.await_pods(3)
     assert "SHARED_STRATEGY" not in kubectl("exec rollcall-0 -- env")
-
 
 def repair(drill: Drill) -> None:
     """no pod runs: the upgrade says so, and repairs without hooks"""
@@ -237,13 +218,11 @@ def repair(drill: Drill) -> None:
     drill.type("upgrade", "--no-hooks", "replicas=3")
     drill.await_pods(3)
 
-
 def reinstall(drill: Drill) -> None:
     """uninstall and install again"""
     drill.type("deploy", "helm uninstall")
     drill.type("deploy", "helm install")
     drill.await_pods(3)
-
 
 def remove(drill: Drill) -> None:
     """removal with all data"""
@@ -252,7 +231,6 @@ def remove(drill: Drill) -> None:
     drill.type("deploy", "delete pod,job")
     drill.type("deploy", "delete pvc,secret")
     assert not kubectl("get all,pvc,secret --output name")
-
 
 def upgrade(drill: Drill) -> None:
     """the last release's chart and image, upgraded to these"""
@@ -265,7 +243,6 @@ def upgrade(drill: Drill) -> None:
     drill.await_pods(3)
     drill.type("deploy", "helm test")
     assert not kubectl("get pod rollcall-check --ignore-not-found")
-
 
 STEPS = {
     readme: UNTOUCHED,
@@ -289,7 +266,6 @@ STEPS = {
     upgrade: FROM_EARLIER,
 }
 
-
 def main(earlier_chart: str, *chosen: str) -> None:
     named = {step.__name__: step for step in STEPS}
     if not named.keys() >= set(chosen):
@@ -306,7 +282,6 @@ def main(earlier_chart: str, *chosen: str) -> None:
     drill.end_fleet()
     assert chosen or not drill.pages.untyped(), f"commands that no step has typed: {drill.pages.untyped()}"
     print(f"kubernetes: all held, in {monotonic() - began:.0f} s; {drill.answers} answers, none wrong")
-
 
 if __name__ == "__main__":
     main(*sys.argv[1:])

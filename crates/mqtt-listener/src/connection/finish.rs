@@ -105,7 +105,7 @@ impl Engine {
 
     /// Releases the claim after the client's DISCONNECT, before the socket closes. A client that sees the close may
     /// reconnect to any node at once. If the old claim were still active then, the reconnect would count as a session
-    /// takeover and publish the will (MQTT-3.14.4-3). `docs/concepts/messages.md` explains why other disconnects close
+    /// takeover and publish the will (MQTT-3.14.4-3). `docs/internals/design-notes.md` says why other disconnects close
     /// the socket first.
     async fn release_before_close(&mut self, held: HeldClaim, reason: DisconnectReason) {
         self.closing.ignore_earlier();

@@ -1,4 +1,4 @@
-//! The examples of `docs/concepts/presence.md`, run as their readers would run them: against three nodes that are killed
+//! The examples of `docs/examples/README.md`, run as their readers would run them: against three nodes that are killed
 //! and come back while clients come and go, and against a server that has forgotten.
 
 use crate::common::{Process, looked_up};
