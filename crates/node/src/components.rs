@@ -59,6 +59,8 @@ pub(crate) struct ComponentInputs<'a> {
 
 /// The components that a cluster member runs.
 pub(crate) struct Components {
+    /// The stored format of the release that bootstrapped the cluster, if it is recorded.
+    pub(crate) initial_format: Option<u8>,
     pub(crate) store: Arc<Store>,
     pub(crate) member: Arc<Member>,
     pub(crate) join_readiness: Arc<JoinReadiness>,
@@ -96,10 +98,9 @@ impl Components {
         } = joined;
         let (me, member) = (rejoin_request.node, settings::member(config, rejoin_request)?);
         let connections = Connections::default();
-        // A node that joins also has an empty store, but is not one of the initial members.
-        let is_bootstrapping = store.groups().is_empty() && bootstrap.members.iter().any(|initial| initial.id == me);
+        let initial_format = directory.initial_format()?;
         let topology = rollcall_serving::topology(bootstrap);
-        let groups = settings::groups(config, bootstrap, is_bootstrapping);
+        let groups = settings::groups(config, bootstrap, initial_format);
         let endings = Arc::new(connections.clone());
         let replication = Replication::start(me, topology, store.clone().into(), mesh.clone(), endings, groups).await?;
         let gate = Arc::new(NodeLeaseGate::new(member.lease));
@@ -164,6 +165,7 @@ impl Components {
         member.replication.follow_feeds(&[member.feed_reader()]);
         let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
         Ok(Components {
+            initial_format,
             spool_space: Arc::new(SpoolSpaceMonitor::new(member.clone(), config.node.data_dir.clone())),
             rebalancer: Arc::new(ConnectionRebalancer::new(member.clone(), config.node.name.clone(), files)),
             statistics: Arc::new(LoadSampler::new(member.clone(), alarm_sources.counters.clone())),

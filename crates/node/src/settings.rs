@@ -362,7 +362,7 @@ fn read_tls_file(path: &Path) -> Result<Vec<u8>, MeshError> {
     fs::read(path).map_err(|error| MeshError::Tls(format!("{}: {error}", path.display())))
 }
 
-pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, is_bootstrapping: bool) -> GroupsConfig {
+pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, initial_format: Option<u8>) -> GroupsConfig {
     GroupsConfig {
         status_deadline: Duration::from_millis(config.cluster.status_deadline_ms),
         // The disk timeout is at least the lease duration, because operators choose a longer lease to tolerate longer
@@ -384,7 +384,7 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, is_bootstrapp
             catalog.watch::<UserLimitKind>().load_full()
         },
         feed_entries_max: config.cluster.feed_entries_max,
-        format_version_max: crate::rollback::format_version_max(config, is_bootstrapping),
+        format_version_max: crate::rollback::format_version_max(config, initial_format),
         await_restore: config.cluster.await_restore,
         inbox_bytes_per_snapshot: scale_to_disk(
             GroupsConfig::default().inbox_bytes_per_snapshot,

@@ -1,7 +1,8 @@
 //! A node's data directory. One process locks it, and its header records the cluster and node that own it.
 //!
 //! It contains `lock`, `header`, `starts`, `clocks`, `witness`, `db/` (sled) and `snapshots/`. Inbox groups add
-//! `journal/`, `journal-witness` and `spools/`. A new member also has `joining`.
+//! `journal/`, `journal-witness` and `spools/`. A new member also has `joining`. A cluster that was bootstrapped by
+//! release 0.4.0 or later has `initial-format`.
 
 use crate::{
     atomic_file,

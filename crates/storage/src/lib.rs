@@ -29,6 +29,7 @@ mod error;
 mod free_space;
 mod header;
 mod health;
+mod initial_format;
 mod joining;
 mod journal;
 mod log;

@@ -42,10 +42,11 @@ impl PeerHandler for PeerCallDispatcher {
     }
 
     async fn join(&self, request: Bytes) -> Result<Bytes, String> {
-        let replication = &self.components()?.member.replication;
+        let components = self.components()?;
+        let replication = &components.member.replication;
         match rejoin::handle_rejoin_request(replication, &request) {
             Some(answer) => answer,
-            None => joining::handle_join_request(replication, &request).await,
+            None => joining::handle_join_request(replication, components.initial_format, &request).await,
         }
     }
 }

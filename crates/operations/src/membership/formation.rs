@@ -72,9 +72,9 @@ pub async fn bootstrap_or_join(
                     return adopt_plan(plan, offline_record_keep_s, directory, mine);
                 }
                 match join(&answers, mesh, mine).await {
-                    Ok(beginning) if beginning.founding.cluster_id == cluster_id => {
+                    Ok((beginning, initial_format)) if beginning.founding.cluster_id == cluster_id => {
                         directory.set_joining(true)?;
-                        store_identity(directory, beginning.node, &beginning.founding)?;
+                        store_identity(directory, beginning.node, &beginning.founding, initial_format)?;
                         return Ok((beginning.node, beginning.founding));
                     }
                     Ok(_) => "the seeds belong to different clusters".to_owned(),
@@ -99,14 +99,15 @@ pub async fn bootstrap_or_join(
     }
 }
 
-/// Sends a join request to each seed that is a member until one accepts. Otherwise returns the last error.
-async fn join(answers: &[SeedResponse], mesh: &Mesh, mine: &Hello) -> Result<JoinResponse, String> {
+/// Sends a join request to each seed that is a member until one accepts, and returns its response and the cluster's
+/// initial format. Otherwise returns the last error.
+async fn join(answers: &[SeedResponse], mesh: &Mesh, mine: &Hello) -> Result<(JoinResponse, Option<u8>), String> {
     let request = Bytes::from(payload::encode(mine).map_err(|e| e.to_string())?);
     let mut reason = "no reachable seed is a cluster member".to_owned();
     let members = answers.iter().filter(|answer| answer.hello.as_ref().is_some_and(|hello| hello.formed.is_some()));
     for member in members {
         match mesh.join(&member.seed, request.clone(), JOIN_TIMEOUT).await {
-            Ok(bytes) => return payload::decode(&bytes).map_err(|e| e.to_string()),
+            Ok(bytes) => return payload::decode_with_tail(&bytes).map_err(|e| e.to_string()),
             Err(error) => reason = error.to_string(),
         }
     }
@@ -160,14 +161,21 @@ fn adopt_plan(
         .ok_or_else(|| StartError::Internal("this node is not in the bootstrap plan".to_owned()))?;
     // Users are not stored in the directory's header. The first command of the cluster group creates them.
     let founding = ClusterBootstrap::new(plan, Vec::new(), Vec::new(), offline_record_keep_s);
-    store_identity(directory, me, &founding)?;
+    store_identity(directory, me, &founding, Some(payload::CLUSTER_FORMAT_VERSION))?;
     Ok((me, founding))
 }
 
 /// Writes the identity to the data directory, which binds the directory to this node and cluster.
-fn store_identity(directory: &DataDirectory, me: NodeId, founding: &ClusterBootstrap) -> Result<(), StartError> {
+fn store_identity(
+    directory: &DataDirectory,
+    me: NodeId,
+    founding: &ClusterBootstrap,
+    initial_format: Option<u8>,
+) -> Result<(), StartError> {
     let cluster = parse_cluster_id(&founding.cluster_id)?;
     let bytes = payload::encode(founding).map_err(|e| StartError::Internal(e.to_string()))?;
+    // Written first, so that a crash cannot leave a member of a new cluster that looks upgraded.
+    directory.set_initial_format(initial_format)?;
     Ok(directory.set_identity(cluster, me, bytes)?)
 }
 

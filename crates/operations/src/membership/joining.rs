@@ -22,9 +22,15 @@ pub(crate) struct JoinResponse {
     pub(crate) founding: ClusterBootstrap,
 }
 
-pub async fn handle_join_request(replication: &Replication, request: &[u8]) -> Result<Bytes, String> {
+/// Adds a member. The response ends with the cluster's `initial_format`, which earlier releases ignore.
+pub async fn handle_join_request(
+    replication: &Replication,
+    initial_format: Option<u8>,
+    request: &[u8],
+) -> Result<Bytes, String> {
     let hello: Hello = payload::decode(request).map_err(|e| e.to_string())?;
-    payload::encode(&add_member(replication, hello).await?).map(Bytes::from).map_err(|e| e.to_string())
+    let response = add_member(replication, hello).await?;
+    payload::encode_with_tail(&response, initial_format.as_ref()).map(Bytes::from).map_err(|e| e.to_string())
 }
 
 async fn add_member(replication: &Replication, hello: Hello) -> Result<JoinResponse, String> {

@@ -3,7 +3,7 @@
 use super::devices::{WITHIN, assert_gets, next_packet, persistent, publish, resume, stop, subscribed};
 use crate::common::{ALL, total};
 use crate::rules::format_gate;
-use rollcall_test_cluster::config::KEEP_WAY_BACK;
+use rollcall_test_cluster::config::{KEEP_WAY_BACK, SIMULATE_UPGRADE};
 use rollcall_test_cluster::mqtt::{Version, kind};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 
@@ -62,5 +62,20 @@ fn a_new_cluster_with_keep_way_back_has_replicated_sessions_and_the_newest_forma
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.start_all();
     assert_gets(&mut resume(&cluster, 2, &device), 0..3);
+    format_gate::assert_available(&cluster);
+}
+
+#[test]
+fn a_new_cluster_with_keep_way_back_adopts_the_newest_format_after_an_early_join_and_restart() {
+    // The simulated upgrade only postpones the adoption: the data directories are those of a new cluster.
+    let mut cluster = Cluster::start(Options::keeping_way_back());
+    cluster.add_node("n4");
+    cluster.wait_ready();
+    format_gate::assert_format_8_refused(&cluster, 0);
+    for node in &mut cluster.nodes {
+        node.kill();
+        node.unset_variable(SIMULATE_UPGRADE.0);
+    }
+    cluster.start_all();
     format_gate::assert_available(&cluster);
 }
