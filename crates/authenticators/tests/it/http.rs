@@ -142,7 +142,7 @@ async fn request_templates_escape_substituted_values() {
 }
 
 #[tokio::test]
-async fn only_listed_user_properties_become_headers_within_limits() {
+async fn user_properties_become_prefixed_headers_within_limits() {
     let server = Server::start(Answer::Json(200, ALLOW.into())).await;
     let http = made(&HttpSettings { user_properties: true, ..settings(server.url("/")) });
     let verdict = async |properties: &[(&str, &str)]| {

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keep_alive_change_is_signalled_once_and_after_a_close() {
+    fn a_keep_alive_change_is_signalled_once_and_a_close_takes_priority() {
         let order = ConnectionSignals::default();
         order.change_keep_alive(60);
         order.change_keep_alive(90);
