@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_fits_the_place_it_goes_to() {
+    fn ids_are_encoded_for_urls_json_and_base64() {
         let space = space("a/\"", 0, 7);
         let mut path = Vec::new();
         space.push_url_encoded(0, &mut path);

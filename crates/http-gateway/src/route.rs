@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_refusal_names_is_what_is_taken() {
+    fn each_route_accepts_only_its_allowed_methods() {
         let of = |path| {
             Route::from_path(path)
                 .map(|route| [Method::GET, Method::HEAD, Method::POST].map(|m| route.handles_method(&m)))

@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_has_room_for_its_names() {
+    fn a_route_has_at_most_two_path_parameters() {
         for Route { path, .. } in ROUTES {
             assert!(path.split('/').filter(|segment| segment.starts_with('{')).count() <= 2, "{path}");
         }

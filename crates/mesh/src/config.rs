@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_names_empty_secrets_and_queues_without_room_are_refused() {
+    fn empty_names_empty_secrets_and_zero_capacity_queues_are_rejected() {
         let mut c = config("127.0.0.1:0", "127.0.0.1:7400");
         c.cluster_name = String::new();
         assert_eq!(c.validate(), Err(ConfigError::NoClusterName));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_of_a_claim_is_proved() {
+    fn the_proof_covers_every_claim_field() {
         let secret = Secret::new("change-me");
         let mut good = claim();
         good.proof = secret.prove_claim(&good, b"challenge").into();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_welcome_proves_the_hello_and_is_no_claim_turned_around() {
+    fn a_welcome_proof_covers_the_hello_and_rejects_a_reflected_claim() {
         let secret = Secret::new("change-me");
         let claim = claim();
         let mut good = welcome();

@@ -118,7 +118,7 @@ impl LogLevel for NoLog {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_method_that_the_node_is_given_decides_over_a_socket_who_gets_in() {
+async fn a_custom_auth_method_authenticates_socket_connections() {
     let folder = tempfile::tempdir().unwrap();
     let mqtt = free();
     let mut config = Config::default();

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_configured_holds_and_otherwise_a_part_of_the_memory() {
+    fn the_limit_is_the_configured_value_or_a_fraction_of_memory() {
         assert_eq!(queue_budget(7), 7);
         assert!((1024 * 1024..usize::MAX / 4).contains(&queue_budget(0)));
     }

@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_that_are_counted_have_the_names_they_are_set_by() {
+    fn limit_counters_are_named_after_their_configuration_keys() {
         for limit in rollcall_session::ClientLimit::ALL {
             let metric = format!("rollcall_quota_limited_total{{kind=\"{}\"}}", limit.name());
             let is_documented = rollcall_quota::LIMIT_KEYS.iter().any(|key| key.metric == metric);
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_bound_of_ours_the_protocol_or_the_mesh_has_one() {
+    fn disabled_limits_fall_back_to_protocol_or_mesh_limits() {
         let mut config = Config::default();
         let limits = &mut config.limits;
         (limits.packet_bytes_max, limits.payload_bytes_max, limits.client_id_bytes_max) = (0, 0, 0);

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn another_keep_alive_or_expiry_changes_no_clone_and_nothing_else() {
+    fn changing_keep_alive_or_expiry_affects_no_clone_or_other_field() {
         let unpacked = UnpackedConnectionDetails {
             connected_at: ClusterTime(u64::MAX),
             prev_epoch: Some(Epoch(7)),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_packed_is_unpacked_again() {
+    fn connection_facts_round_trip() {
         for (username, peer, prev_epoch, protocol) in [
             ("", "", None, Protocol::V31),
             ("ü", "[2001:db8::1]:65535", Some(Epoch(1 << 52)), Protocol::V311),

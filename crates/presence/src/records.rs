@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn two_clients_with_one_hash_are_two() {
+    fn clients_with_colliding_hashes_stay_distinct() {
         let mut records = Records::default();
         let mut seen = BTreeMap::new();
         // Of hashes of 32 bits, two are the same after some 80 000.

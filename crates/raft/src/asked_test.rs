@@ -17,7 +17,7 @@ use rollcall_types::{
 };
 
 #[test]
-fn larger_questions_and_their_answers_of_format_1_are_read_and_written_as_ever() {
+fn format_1_large_query_encoding_is_stable() {
     let client = |id: &str| ClientId::new(id).unwrap();
     let filter = ClientFilter {
         prefix: "dev".to_owned(),
@@ -62,7 +62,7 @@ fn larger_questions_and_their_answers_of_format_1_are_read_and_written_as_ever()
 }
 
 #[test]
-fn the_question_for_a_will_and_its_answers_are_read_and_written_as_ever() {
+fn will_query_encoding_is_stable() {
     let message = Message {
         topic: "w".to_owned(),
         payload: b"gone".to_vec(),

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_is_read_where_there_is_one_and_bytes_without_it_are_as_before() {
+    fn an_optional_tail_is_decoded_and_the_encoding_without_it_is_unchanged() {
         let (value, tail) = (7u32, "later".to_owned());
         let with = encode_with_tail(&value, Some(&tail)).unwrap_or_default();
         let without = encode_with_tail::<_, String>(&value, None).unwrap_or_default();

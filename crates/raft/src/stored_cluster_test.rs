@@ -18,7 +18,7 @@ use rollcall_types::{BackupId, ClusterTime, LogIndex, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[test]
-fn the_cluster_groups_log_of_format_1_is_applied_as_ever() {
+fn format_1_cluster_log_replay_is_stable() {
     let command = |at, change| {
         let at = ClusterTime(at);
         normal(payload::encode(&ClusterCommand { at, change }).unwrap())
@@ -37,7 +37,7 @@ fn the_cluster_groups_log_of_format_1_is_applied_as_ever() {
 }
 
 #[test]
-fn a_managed_change_is_said_in_format_2_and_its_state_is_read_back() {
+fn a_managed_change_uses_format_2_and_its_state_round_trips() {
     let by = Actor { name: "root".to_owned(), source: "192.0.2.1".to_owned(), node: "n1".to_owned() };
     let change = ManagedChange::PutBlockRule(Box::new(block_rule()));
     let managed = ManagedRequest { by, request: 7, only_if: Condition::Absent, change };
@@ -63,7 +63,7 @@ fn a_managed_change_is_said_in_format_2_and_its_state_is_read_back() {
 }
 
 #[test]
-fn the_cluster_keeps_how_far_real_time_is_ahead_in_format_5_and_lets_nothing_expire_early() {
+fn format_5_stores_the_real_time_offset_without_early_expiry() {
     let mut state = ClusterState::default();
     let mut apply = |at, change: ClusterChange| {
         let command = ClusterCommand { at: ClusterTime(at), change };
@@ -90,7 +90,7 @@ fn the_cluster_keeps_how_far_real_time_is_ahead_in_format_5_and_lets_nothing_exp
 }
 
 #[test]
-fn how_far_a_restore_is_comes_with_the_snapshot_of_the_cluster_group() {
+fn the_cluster_snapshot_includes_restore_progress() {
     let mut state = ClusterState::default();
     let mut apply = |index, change| {
         let command = ClusterCommand { at: ClusterTime(1000 + index), change };

@@ -44,7 +44,7 @@ fn retained_message(topic: &str, expiry_s: Option<u32>) -> RetainedOperation {
 
 /// Which part of a backup is applied, and when, is part of the rules.
 #[test]
-fn parts_of_a_backup_are_read_written_and_applied_as_ever() {
+fn backup_part_encoding_and_replay_are_stable() {
     let mut old = Partition::new(PartitionId(3), LIMITS);
     let retained = RetainedCommand { limits: RetainedLimits::default(), batches: vec![retained_batch(1)] };
     let presence = PartitionCommand { at: ClusterTime(1000), batches: vec![batch()], housekeeping: Vec::new() };
@@ -110,7 +110,7 @@ fn retained_batch(number: u64) -> RetainedBatch {
 }
 
 #[test]
-fn retained_messages_of_format_1_are_read_written_and_applied_as_ever() {
+fn format_1_retained_message_encoding_and_replay_are_stable() {
     hold("retained-batch", &[("a batch on its way to a partition's leader", retained_batch(300))]);
     let refused = [RetainedRefusal::Messages, RetainedRefusal::Bytes].map(RetainedOutcome::Refused);
     let outcomes =

@@ -74,7 +74,7 @@ pub(crate) fn normal(bytes: Vec<u8>) -> EntryPayload {
 }
 
 #[test]
-fn messages_of_raft_of_format_1_are_read_and_written_as_ever() {
+fn format_1_raft_message_encoding_is_stable() {
     let entries = vec![
         Entry::new(log_id(12, 70_000), EntryPayload::Blank),
         Entry::new(log_id(12, 70_001), normal(vec![1, 0, 255])),
@@ -146,7 +146,7 @@ pub(crate) fn batch() -> Batch {
 }
 
 #[test]
-fn proposals_and_what_they_bring_of_format_1_are_read_and_written_as_ever() {
+fn format_1_proposal_and_outcome_encoding_is_stable() {
     hold("batch", &[("a batch on its way to a partition's leader", batch())]);
     let claimed = Outcome::Claimed { epoch: Epoch(1), displaced: None };
     hold("outcomes", &[("the outcomes of a batch", vec![claimed, Outcome::NotCurrent])]);
@@ -228,7 +228,7 @@ pub(crate) fn apply_log<S: ReplicatedState>(
 }
 
 #[test]
-fn another_keep_alive_is_said_in_format_2_and_all_else_in_format_1() {
+fn keep_alive_changes_use_format_2_and_other_operations_format_1() {
     let change =
         Operation::ChangeKeepAlive { client_id: ClientId::new("a").unwrap(), epoch: Epoch(1), keep_alive_s: 1200 };
     let with = Batch { operations: vec![claim("a"), change], ..batch() };
@@ -264,7 +264,7 @@ fn another_keep_alive_is_said_in_format_2_and_all_else_in_format_1() {
 /// Whose session is guarded, and how much a feed keeps, is part of the rules: said in a version of its own, so that no
 /// replica that knows other rules goes on.
 #[test]
-fn a_guarded_claim_and_another_bound_of_the_feed_are_said_in_format_3() {
+fn guarded_claims_and_feed_limit_changes_use_format_3() {
     let Operation::Claim(details) = claim("a") else { unreachable!() };
     let guarded = Batch { operations: vec![Operation::GuardedClaim(details)], ..batch() };
     let bound = MaintenanceStep::BoundFeed { entries_max: 70_000 };
@@ -289,7 +289,7 @@ fn a_guarded_claim_and_another_bound_of_the_feed_are_said_in_format_3() {
 
 /// What an earlier release cannot read would change its state from that of the others.
 #[test]
-fn how_far_real_time_is_ahead_is_noted_and_kept_in_format_5() {
+fn the_real_time_offset_is_stored_in_format_5() {
     let mut partition = Partition::new(PartitionId(3), LIMITS);
     let entry = |at, first, operations, housekeeping| {
         let batches = vec![Batch { owner: BY, first: OperationNumber(first), operations }];
@@ -367,7 +367,7 @@ fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
 }
 
 #[test]
-fn a_partitions_log_of_format_1_is_applied_as_ever() {
+fn format_1_partition_log_replay_is_stable() {
     let command = |at, batches, housekeeping| {
         let at = ClusterTime(at);
         normal(payload::encode(&PartitionCommand { at, batches, housekeeping }).unwrap())

@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_spread_and_only_those_of_the_one_who_leaves_move() {
+    fn clients_are_balanced_and_only_those_of_a_removed_member_move() {
         let mut shares: BTreeMap<&str, u32> = BTreeMap::new();
         for client in (0..3000).map(|n| format!("client-{n}")) {
             let before = keeper(&client, &["a", "b", "c"]);

@@ -34,7 +34,7 @@ mod tests {
     use super::normalize;
 
     #[test]
-    fn every_directive_names_a_level_and_the_rest_has_one() {
+    fn directives_require_a_level_and_get_a_default_level() {
         for (directives, wanted) in [
             ("warn", "info,warn"),
             ("DEBUG", "info,DEBUG"),

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_level_changes_while_it_runs_and_what_is_none_changes_nothing() {
+    fn the_log_level_changes_at_runtime_and_invalid_input_is_ignored() {
         let (level, layer) = level("info");
         let lines = Lines::default();
         let writer = lines.clone();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_beyond_the_bound_are_dropped_and_complained_of() {
+    fn log_lines_over_the_limit_are_dropped_and_reported() {
         let (go_on, stuck) = std::sync::mpsc::channel();
         let (mut writer, guard) =
             NonBlockingBuilder::default().lossy(true).buffered_lines_limit(4).finish(Stuck(stuck));

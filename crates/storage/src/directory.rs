@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_lies_in_another_place_and_has_the_starts_of_its_time() {
+    fn a_copied_directory_has_a_new_location_id_and_the_old_start_count() {
         let place = tempfile::tempdir().unwrap();
         let (path, copy) = (place.path().join("a"), place.path().join("b"));
         let directory = DataDirectory::open(&path).unwrap();
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_another_cluster_is_refused_with_a_sentence() {
+    fn a_directory_of_another_cluster_is_rejected_with_a_message() {
         let place = tempfile::tempdir().unwrap();
         DataDirectory::open(place.path()).unwrap().set_identity(ClusterId(1), NodeId(2), vec![]).unwrap();
         let refusal = DataDirectory::open_for_cluster(place.path(), ClusterId(0xab)).unwrap_err().to_string();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_with_a_sentence() {
+    fn a_newer_format_is_rejected_with_a_message() {
         let place = tempfile::tempdir().unwrap();
         drop(DataDirectory::open(place.path()).unwrap());
         let body = [9];

@@ -84,7 +84,7 @@ mod tests {
     const PLACE: ChecksumScope<'_> = ChecksumScope { domain: "test", location: &[1, 2] };
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed() {
+    fn every_bit_flip_and_truncation_is_detected() {
         let sealed = PLACE.seal(b"content");
         assert_eq!(PLACE.unseal(&sealed), Ok(b"content".as_slice()));
         for cut in 0..sealed.len() {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_another_place_are_not_accepted() {
+    fn bytes_written_for_another_location_are_rejected() {
         let sealed = PLACE.seal(b"content");
         assert_eq!(ChecksumScope { location: &[1, 3], ..PLACE }.unseal(&sealed), Err(EnvelopeError::ChecksumMismatch));
         assert_eq!(ChecksumScope { domain: "tes", ..PLACE }.unseal(&sealed), Err(EnvelopeError::ChecksumMismatch));

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_without_a_simulation_has_neither_its_time_nor_its_chance() {
+    fn a_thread_outside_a_simulation_has_no_simulated_clock_or_randomness() {
         set_now_ms(7);
         let before = swap_rng_state(1);
         let first = next_random();

@@ -57,7 +57,7 @@ fn header() -> Header {
 }
 
 #[test]
-fn headers_of_format_1_are_read_and_written_as_ever() {
+fn format_1_header_encoding_is_stable() {
     let headers =
         [("a directory just made", Header { identity: None, ..header() }), ("a directory of a member", header())];
     hold("header", &headers, |header| header.encode().unwrap(), |bytes| Header::decode(bytes).unwrap());
@@ -83,7 +83,7 @@ fn entries() -> Vec<(&'static str, (Option<u64>, Entry))> {
 }
 
 #[test]
-fn log_records_of_format_1_are_read_and_written_as_ever() {
+fn format_1_log_record_encoding_is_stable() {
     let encode = |(previous, entry): &(Option<u64>, Entry)| {
         let mut encoded = encode_entry(GROUP, *previous, entry).unwrap();
         assert_eq!(encoded.parts.len(), 1);
@@ -105,7 +105,7 @@ fn log_records_of_format_1_are_read_and_written_as_ever() {
 }
 
 #[test]
-fn a_log_record_in_parts_of_format_1_is_read_and_written_as_ever() {
+fn format_1_multipart_log_record_encoding_is_stable() {
     let content: Vec<u8> = (0..=255).cycle().take(4100).collect();
     let entry = Entry::new(log_id(2, 9), EntryPayload::Normal(LogPayload::from(content)));
     let encoded = encode_entry(GROUP, Some(1), &entry).unwrap();
@@ -119,14 +119,14 @@ fn a_log_record_in_parts_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn keys_of_format_1_are_as_ever() {
+fn format_1_key_encoding_is_stable() {
     let written =
         [("the key of a mark", METADATA_KEY.to_vec()), ("the key of a part", entry_key(70_000, 300).to_vec())];
     assert_eq!(stored("keys", &written), [METADATA_KEY.to_vec(), entry_key(70_000, 300).to_vec()]);
 }
 
 #[test]
-fn marks_of_format_1_are_read_and_written_as_ever() {
+fn format_1_mark_encoding_is_stable() {
     let extent = LogExtent { first: 4, last: Some(log_id(2, 9)), purged: Some(log_id(1, 3)) };
     let granted =
         LogMetadata { revision: 300, extent, vote: Some(Vote::new_committed(2, 300)), committed: Some(log_id(2, 8)) };
@@ -142,7 +142,7 @@ fn marks_of_format_1_are_read_and_written_as_ever() {
 }
 
 #[test]
-fn a_witness_of_format_1_is_read_and_written_as_ever() {
+fn format_1_witness_encoding_is_stable() {
     let revisions = BTreeMap::from([(GroupId(0), 7), (GroupId(300), 70_000)]);
     let statement = witness::WitnessRecord { sequence: 300, revisions };
     let slot = witness::encode(&statement, DIRECTORY).unwrap();
@@ -160,7 +160,7 @@ fn a_witness_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn a_snapshot_file_of_format_1_is_read_and_written_as_ever() {
+fn format_1_snapshot_file_encoding_is_stable() {
     const CONTENT: &[u8] = b"the content, opaque here";
     let last = log_id(2, 70_000);
     let meta =
@@ -186,7 +186,7 @@ fn a_snapshot_file_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn journal_records_of_format_1_are_read_and_written_as_ever() {
+fn format_1_journal_record_encoding_is_stable() {
     let group = GroupId(100_003);
     let address = RecordAddress { directory: DIRECTORY, segment: 300, offset: 70_000 };
     let value = |is_excerpt| RecordHeader::Value(RecordKey { group, index: 70_000, is_excerpt });

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deadlines_within_one_step_become_one_and_none_comes_early() {
+    fn deadlines_within_one_tick_are_coalesced_and_never_fire_early() {
         let origin = Instant::now();
         let rounded =
             |us| (round_up(origin + Duration::from_micros(us), origin, TIMER_GRANULARITY) - origin).as_millis();

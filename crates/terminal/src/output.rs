@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_strangers_chose_steers_no_terminal_and_ends_no_line() {
+    fn control_characters_in_untrusted_text_are_escaped() {
         for (text, shown) in [
             ("VIN 1/\u{e4}\u{1f600}", "VIN 1/\u{e4}\u{1f600}"),
             ("a\x1b[2Jb\r\nc", "a\\u{1b}[2Jb\\u{d}\\u{a}c"),

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_the_same_however_it_was_saved() {
+    fn a_list_is_independent_of_encoding_and_line_endings() {
         let wanted = Ok(vec!["VIN1".to_owned(), "größe 2".to_owned()]);
         for saved in ["VIN1\ngröße 2", "VIN1\rgröße 2\r", "VIN1\r\n\r\ngröße 2\r\n", "\u{feff}VIN1\r\ngröße 2\r\n"]
         {
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_text_ends_the_list_with_its_number() {
+    fn a_non_text_line_fails_with_its_line_number() {
         assert_eq!(
             all("a\n".as_bytes().iter().copied().chain(*b"gr\xf6\n").collect::<Vec<_>>()).unwrap_err(),
             "line 2 is not UTF-8; save the list as UTF-8"

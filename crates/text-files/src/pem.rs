@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn every_certificate_counts_however_they_were_put_together() {
+    fn all_certificates_are_read_however_they_were_concatenated() {
         let (first, second) = (encode_pem(CERTIFICATE, FIRST), encode_pem(CERTIFICATE, SECOND));
         let wanted = Ok(vec![FIRST.to_vec(), SECOND.to_vec()]);
         let joined = format!("{}{second}", first.trim_end());
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_named_with_what_is() {
+    fn a_missing_pem_block_error_lists_the_blocks_found() {
         let key = encode_pem("PRIVATE KEY", FIRST);
         assert_eq!(both(&key).unwrap_err().to_string(), "the file contains no certificate, only PRIVATE KEY");
         assert_eq!(both("").unwrap_err().to_string(), "the file contains no certificate");

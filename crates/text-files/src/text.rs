@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_text_comes_from_every_way_in_which_it_is_saved() {
+    fn all_supported_encodings_decode_to_the_same_text() {
         let plain = "größe\r\n\u{1F600}\n";
         for saved in [
             plain.as_bytes().to_vec(),
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named_with_its_line() {
+    fn non_text_input_is_reported_with_its_line() {
         assert_eq!(decode_text(b"a\ngr\xf6\xdfe"), Err(TextDecodeError::NotUtf8 { line: 2 }));
         let unmarked = &utf16("a\nb", u16::to_le_bytes)[2..];
         assert_eq!(decode_text(unmarked), Err(TextDecodeError::Nul { line: 1 }));

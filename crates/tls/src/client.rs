@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_not_admitted_and_does_not_panic() {
+    fn a_truncated_certificate_is_rejected_without_a_panic() {
         let whole = made(params("device-1"));
         for len in 0..whole.len() {
             assert_eq!(parse_certificate(&CertificateDer::from(whole[..len].to_vec())), None, "{len}");

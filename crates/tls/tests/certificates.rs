@@ -79,7 +79,7 @@ fn a_certificate_that_clients_would_refuse_is_refused_with_the_cause() {
 }
 
 #[test]
-fn authorities_that_were_joined_without_a_line_end_all_count() {
+fn ca_certificates_joined_without_a_newline_are_all_loaded() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), "a", "a.example");
     let (works, depot) = (authority("works"), authority("depot"));
@@ -210,7 +210,7 @@ fn the_certificate_follows_the_server_name() {
 }
 
 #[test]
-fn changed_files_are_taken_and_broken_ones_are_not() {
+fn changed_files_are_reloaded_unless_invalid() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let first = write(folder, "a", "localhost");
@@ -277,7 +277,7 @@ fn files_that_cannot_be_used_are_named() {
 }
 
 #[test]
-fn registered_authorities_come_and_go_and_certificates_may_be_a_choice() {
+fn authorities_can_be_added_and_removed_and_client_certificates_can_be_optional() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let [filed, works, stranger] = ["filed", "works", "stranger"].map(authority);
@@ -317,7 +317,7 @@ fn registered_authorities_come_and_go_and_certificates_may_be_a_choice() {
 }
 
 #[test]
-fn a_certificate_is_given_as_one_pem_and_known_by_who_signed_it() {
+fn a_certificate_is_parsed_from_one_pem_and_matched_to_its_issuer() {
     let [works, other] = ["works", "other"].map(authority);
     let authority = parse_uploaded_certificate(&works.pem()).unwrap();
     assert!(authority.is_authority && authority.certificate.fields.common_name.as_deref() == Some("works"));

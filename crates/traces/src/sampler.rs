@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_in_so_many_is_traced_and_none_where_that_is_off() {
+    fn one_in_n_requests_is_sampled_unless_disabled() {
         let third = RequestSampler::new(3);
         let chosen: Vec<bool> = (0..7).map(|_| third.should_trace(false)).collect();
         assert_eq!(chosen, [true, false, false, true, false, false, true]);
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_has_a_bound_each_second() {
+    fn requested_traces_are_limited_per_second() {
         let choice = RequestSampler::new(0);
         let now = Instant::now() + Duration::from_secs(5);
         assert_eq!((0..500).filter(|_| choice.try_acquire_permit(now)).count(), 100);

@@ -32,7 +32,7 @@ mod tests {
     const GOOD: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     #[test]
-    fn a_header_is_read_and_written_alike() {
+    fn a_traceparent_header_round_trips() {
         let span = parse(GOOD).unwrap_or_else(|| panic!("refused"));
         assert!(span.is_sampled() && span.is_remote());
         assert_eq!(to_header(&span).as_deref(), Some(GOOD));
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_no_span() {
+    fn an_invalid_traceparent_is_rejected() {
         let zero = "00-00000000000000000000000000000000-b7ad6b7169203331-01";
         let upper = GOOD.to_uppercase();
         let more = format!("{GOOD}-00");

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_report_has_a_line_for_each_part_and_the_end_of_what_failed() {
+    fn the_report_lists_each_part_and_the_output_tail_of_failures() {
         let folder = std::env::temp_dir().join(format!("xtask-campaign-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
         let part = |name, passed, text: &str| {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_nobody_knows_is_refused() {
+    fn an_unknown_part_is_rejected() {
         assert_eq!(run(Duration::ZERO, &["chaos".to_owned(), "nothing".to_owned()]), ExitCode::from(2));
     }
 }

@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn this_workspace_has_some() {
+    fn the_workspace_has_property_tests() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../quota");
         assert!(filters(&[&root.to_string_lossy()]).contains(&"levels::".to_owned()));
     }

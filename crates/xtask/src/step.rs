@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_hangs_is_ended_and_named_with_all_that_it_has_started() {
+    fn a_hung_step_is_reported_and_killed_with_its_children() {
         let file = std::env::temp_dir().join(format!("xtask-step-{}", std::process::id()));
         let mut hangs = step("setsid sleep 600 & echo $! >\"$0\"; wait", &file.display().to_string());
         hangs.timeout = StepTimeout::Total(Duration::from_secs(1));

@@ -180,7 +180,7 @@ mod tests {
     const HANGS: &str = "XTASK_TEST_HANGS_IN";
 
     #[test]
-    fn a_test_that_hangs_is_ended_and_named_with_the_logs_of_its_nodes() {
+    fn a_hung_test_is_killed_and_reported_with_its_node_logs() {
         if let Some(folder) = std::env::var_os(HANGS) {
             let log = File::create(Path::new(&folder).join("n1.log")).unwrap();
             let node = ["-c", "echo a node speaks; exec sleep 600"];
@@ -188,7 +188,7 @@ mod tests {
         }
         let folder = std::env::temp_dir().join(format!("xtask-hangs-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
-        let this = "watchdog::tests::a_test_that_hangs_is_ended_and_named_with_the_logs_of_its_nodes";
+        let this = "watchdog::tests::a_hung_test_is_killed_and_reported_with_its_node_logs";
         let (mut out, mut complaints) = (Vec::new(), Vec::new());
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", this, "--test-threads=1"]).env(HANGS, &folder);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_ends_gives_its_code_and_all_that_it_said() {
+    fn a_finished_program_returns_its_exit_code_and_output() {
         let mut command = Command::new("sh");
         command.args(["-c", "echo all is well; exit 101"]);
         let (mut out, mut complaints) = (Vec::new(), Vec::new());
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_tests_those_that_are_slow_and_have_not_ended_are_named() {
+    fn only_slow_unfinished_tests_are_reported() {
         let mut tests = TestTracker::default();
         for said in ["running 4 tests\ntest a::b ... ok\ntest c has been runn", "ing for over 60 seconds\n"] {
             tests.record_output(said.as_bytes());

@@ -154,7 +154,7 @@ async fn malformed_scram_messages_are_rejected() {
 }
 
 #[tokio::test]
-async fn failures_count_and_accounts_may_be_unknown() {
+async fn scram_reports_throttling_and_an_unavailable_user_store() {
     let (users, _, scram) = world(AdmissionConfig { auth_failures_per_minute: 1, ..AdmissionConfig::default() });
     assert_eq!(exchange(&scram, "user0", "wrong").await, Err(AuthError::Rejected));
     let blocked = begin(&scram).step(b"n,,n=user0,r=abc").await;

@@ -179,7 +179,7 @@ fn a_port_in_use_is_an_error_that_names_it() {
 }
 
 #[test]
-fn a_listener_bound_by_somebody_else_is_served() {
+fn a_pre_bound_listener_is_served() {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let address = listener.local_addr().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -192,7 +192,7 @@ fn a_listener_bound_by_somebody_else_is_served() {
 }
 
 #[test]
-fn a_starting_node_answers_probes_and_refuses_queries_until_its_parts_are_there() {
+fn a_starting_node_serves_probes_and_rejects_queries_until_ready() {
     let (world, runtime) = (World::new(), tokio::runtime::Runtime::new().unwrap());
     let config = GatewayConfig { http: loopback(), admin: loopback(), ..GatewayConfig::default() };
     let cell = std::sync::Arc::new(std::sync::OnceLock::new());

@@ -115,7 +115,7 @@ fn refused(running: &Running, target: &str, headers: &str) -> (u16, String) {
 }
 
 #[test]
-fn a_stream_tells_what_comes_after_its_beginning_and_costs_one_query() {
+fn a_stream_sends_only_new_events_and_costs_one_query() {
     let running = start();
     running.world.feeds.apply(0, &[("before", None)]);
     let (mut reader, _) = Reader::open(&running, PATH, "");
@@ -130,7 +130,7 @@ fn a_stream_tells_what_comes_after_its_beginning_and_costs_one_query() {
 }
 
 #[test]
-fn who_may_not_read_all_events_follows_one_client_that_it_may_connect_as() {
+fn a_restricted_user_can_follow_only_a_client_it_may_connect_as() {
     let running = start();
     *running.world.reads_events.lock().unwrap() = false;
     *running.world.forbidden_id.lock().unwrap() = Some("b");
@@ -146,7 +146,7 @@ fn who_may_not_read_all_events_follows_one_client_that_it_may_connect_as() {
 
 /// Whatever takes the right away: the stream ends before it tells anything more, and its last id is one to go on with.
 #[test]
-fn a_stream_ends_with_the_rights_of_its_reader() {
+fn a_stream_ends_when_its_reader_loses_permission() {
     let config = || GatewayConfig { stream_heartbeat: Duration::from_millis(200), ..GatewayConfig::default() };
     let world = |running: &Running| running.world.clone();
     type Takes = fn(&World);
@@ -181,7 +181,7 @@ fn a_stream_ends_with_the_rights_of_its_reader() {
 }
 
 #[test]
-fn a_reader_that_comes_again_with_any_id_misses_nothing_and_sees_nothing_twice() {
+fn resuming_from_any_event_id_has_no_loss_or_duplicates() {
     let running = start();
     let (reader, beginning) = Reader::open(&running, PATH, "");
     drop(reader);
@@ -214,7 +214,7 @@ fn a_reader_that_comes_again_with_any_id_misses_nothing_and_sees_nothing_twice()
 }
 
 #[test]
-fn filters_leave_out_the_others_and_the_position_moves_on_all_the_same() {
+fn the_position_advances_past_filtered_events() {
     let heartbeat = Duration::from_millis(100);
     let running = start_with(GatewayConfig { stream_heartbeat: heartbeat, ..GatewayConfig::default() });
     let (mut by_prefix, beginning) = Reader::open(&running, &format!("{PATH}?prefix=dev%2F"), "");
@@ -244,7 +244,7 @@ fn filters_leave_out_the_others_and_the_position_moves_on_all_the_same() {
 }
 
 #[test]
-fn a_token_that_leads_nowhere_is_refused_and_says_why() {
+fn an_unusable_resume_token_is_rejected_with_a_reason() {
     let running = start();
     running.world.feeds.apply(0, &[("a", None)]);
     let (reader, token) = Reader::open(&running, PATH, "");
@@ -265,7 +265,7 @@ fn a_token_that_leads_nowhere_is_refused_and_says_why() {
 }
 
 #[test]
-fn entries_that_fall_out_under_a_reader_are_a_gap_and_the_end() {
+fn evicting_unread_entries_ends_the_stream_with_a_gap() {
     let running = start_with(GatewayConfig { workers: 1, ..GatewayConfig::default() });
     let (mut reader, _) = Reader::open(&running, PATH, "");
     running.world.feeds.apply(1, &[("a", None)]);
@@ -278,7 +278,7 @@ fn entries_that_fall_out_under_a_reader_are_a_gap_and_the_end() {
 }
 
 #[test]
-fn who_may_not_ask_gets_no_stream_and_what_cannot_be_confirmed_is_503() {
+fn a_stream_needs_permission_and_returns_503_if_unconfirmed() {
     let running = start();
     assert_eq!(running.connect().ask("GET", PATH, "").status(), 401);
     *running.world.permission.lock().unwrap() = ConnectPermission::Denied;
@@ -299,7 +299,7 @@ fn who_may_not_ask_gets_no_stream_and_what_cannot_be_confirmed_is_503() {
 }
 
 #[test]
-fn a_stream_says_when_nothing_is_confirmed_and_when_it_is_again() {
+fn a_stream_reports_losing_and_regaining_confirmation() {
     let heartbeat = Duration::from_millis(50);
     let running = start_with(GatewayConfig { stream_heartbeat: heartbeat, ..GatewayConfig::default() });
     let (mut reader, _) = Reader::open(&running, PATH, "");
@@ -321,7 +321,7 @@ fn a_stream_says_when_nothing_is_confirmed_and_when_it_is_again() {
 }
 
 #[test]
-fn so_many_streams_are_open_and_one_more_is_told_so() {
+fn a_stream_over_the_limit_is_rejected() {
     let running = start_with(GatewayConfig { streams_max: 2, ..GatewayConfig::default() });
     let (first, _) = Reader::open(&running, PATH, "");
     let (_second, _) = Reader::open(&running, PATH, "");
@@ -353,7 +353,7 @@ fn so_many_streams_are_open_and_one_more_is_told_so() {
 }
 
 #[test]
-fn a_node_that_is_to_be_left_ends_its_streams_and_opens_no_more() {
+fn a_draining_node_ends_its_streams_and_rejects_new_ones() {
     let running = start();
     let (mut reader, _) = Reader::open(&running, PATH, "");
     running.world.feeds.apply(0, &[("a", None)]);
@@ -374,7 +374,7 @@ fn a_node_that_is_to_be_left_ends_its_streams_and_opens_no_more() {
 
 #[test]
 #[allow(clippy::disallowed_methods)] // a thread of its own, between two looks at a condition
-fn a_slow_reader_holds_up_itself_alone_and_gets_everything_in_the_end() {
+fn a_slow_reader_gets_every_event_without_blocking_others() {
     // Some 40 MB: several times what the buffers of two sockets take.
     const EVENTS: usize = 30_000;
     let long = "x".repeat(1000);

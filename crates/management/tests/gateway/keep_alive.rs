@@ -7,7 +7,7 @@ use rollcall_http_gateway::GatewayConfig;
 const PATH: &str = "/keep-alive?client-id=car%2F1&interval=120";
 
 #[test]
-fn a_change_is_answered_with_exactly_these_bytes_and_costs_one() {
+fn a_keep_alive_change_has_an_exact_response_and_is_charged_once() {
     let running = start();
     let answer = running.connect().post(PATH, GOOD, "");
     assert_eq!(answer.status_line, "HTTP/1.1 200 OK");
@@ -20,7 +20,7 @@ fn a_change_is_answered_with_exactly_these_bytes_and_costs_one() {
 }
 
 #[test]
-fn both_ends_of_the_range_and_the_common_parameters_are_taken() {
+fn range_limits_and_common_parameters_are_accepted() {
     let running = start();
     let mut connection = running.connect();
     for (interval, target) in [
@@ -34,7 +34,7 @@ fn both_ends_of_the_range_and_the_common_parameters_are_taken() {
 }
 
 #[test]
-fn only_who_may_connect_as_the_client_changes_its_keep_alive_or_an_operator() {
+fn a_keep_alive_change_needs_connect_permission_or_the_operator_role() {
     let running = start();
     *running.world.forbidden_id.lock().unwrap() = Some("car/1");
     let mut connection = running.connect();
@@ -49,7 +49,7 @@ fn only_who_may_connect_as_the_client_changes_its_keep_alive_or_an_operator() {
 }
 
 #[test]
-fn what_is_no_change_is_refused_with_the_reason_and_costs_nothing() {
+fn an_invalid_change_is_rejected_with_a_reason_and_not_charged() {
     let running =
         start_with(GatewayConfig { keep_alive_max_s: 600, client_id_bytes_max: 20, ..GatewayConfig::default() });
     let mut connection = running.connect();
@@ -78,7 +78,7 @@ fn what_is_no_change_is_refused_with_the_reason_and_costs_nothing() {
 }
 
 #[test]
-fn what_the_broker_says_has_its_status() {
+fn broker_results_map_to_http_statuses() {
     let running = start();
     let mut connection = running.connect();
     let refused = [
@@ -103,7 +103,7 @@ fn what_the_broker_says_has_its_status() {
 }
 
 #[test]
-fn who_may_not_ask_may_not_change_and_over_quota_nothing_is_changed() {
+fn unauthorized_and_over_quota_requests_change_nothing() {
     let running = start();
     let mut connection = running.connect();
     let answer = connection.post(PATH, "", "");

@@ -32,7 +32,7 @@ pub(crate) fn listed(id: &str) -> ListedClient {
 }
 
 #[test]
-fn an_online_client_is_told_with_all_that_is_known() {
+fn an_online_client_is_returned_with_all_details() {
     let running = start();
     running.world.known_clients.lock().unwrap().insert("VIN0000001".into(), known("VIN0000001"));
     let answer = running.connect().ask("GET", PATH, GOOD);
@@ -49,7 +49,7 @@ fn an_online_client_is_told_with_all_that_is_known() {
 }
 
 #[test]
-fn an_offline_client_says_when_and_why_and_has_no_node() {
+fn an_offline_client_has_a_disconnect_time_and_reason_but_no_node() {
     let running = start();
     let mut client = known("a/b");
     client.facts =

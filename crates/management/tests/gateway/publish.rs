@@ -68,7 +68,7 @@ fn every_message_has_an_id_of_its_own() {
 }
 
 #[test]
-fn parameters_become_what_mqtt_has_for_them() {
+fn parameters_map_to_mqtt_properties() {
     let running = start();
     let target = "/topics/a%2Fb?qos=2&retained=true&client_id=curl001&username=somebody&ResponseTopic=sample%2Fresponse\
                   &CorrelationData=SN%00%FF&ContentType=text/plain&PayloadFormatIndicator=1&MessageExpiryInterval=3600\
@@ -109,7 +109,7 @@ fn a_topic_is_one_segment_decoded_exactly_once() {
 }
 
 #[test]
-fn what_is_no_publish_is_refused_with_the_reason_and_reaches_nobody() {
+fn an_invalid_publish_is_rejected_with_a_reason_and_not_delivered() {
     let running = small();
     let mut connection = running.connect();
     let refused = [
@@ -175,7 +175,7 @@ fn a_body_in_chunks_is_a_payload_too() {
 }
 
 #[test]
-fn who_may_not_is_refused_before_the_body_is_looked_at() {
+fn permission_is_checked_before_the_body_is_read() {
     let running = start();
     let answer = running.connect().post("/topics/t", "", "x");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (401, "unauthorized"));
@@ -193,7 +193,7 @@ fn who_may_not_is_refused_before_the_body_is_looked_at() {
 }
 
 #[test]
-fn what_the_broker_refuses_has_its_status_and_says_whether_it_may_have_happened() {
+fn broker_errors_map_to_statuses_and_indicate_an_unknown_outcome() {
     let running = start();
     let mut connection = running.connect();
     let quota = |refusal| PublishError::Quota(refusal);
@@ -232,7 +232,7 @@ fn only_post_publishes() {
 }
 
 #[test]
-fn a_publisher_that_names_no_client_is_its_connection_and_every_request_is_checked() {
+fn a_publisher_without_a_client_id_is_identified_by_connection_and_checked_per_request() {
     let running = start();
     let (mut kept, mut other) = (running.connect(), running.connect());
     for connection in [&mut kept, &mut other] {
@@ -263,7 +263,7 @@ fn http_1_0_publishes_once_for_each_connection() {
 }
 
 #[test]
-fn messages_of_one_connection_are_handed_on_one_after_the_other() {
+fn messages_of_one_connection_are_dispatched_sequentially() {
     let running = start();
     let mut connection = running.connect();
     let held = running.runtime.block_on(running.world.held.write());

@@ -6,7 +6,7 @@ use rollcall_contracts::{AuthError, ConnectPermission, QuotaRefusal, StatusError
 const PATH: &str = "/client-id/VIN0000001/status";
 
 #[test]
-fn nothing_is_told_without_the_right_credentials() {
+fn queries_require_valid_credentials() {
     let running = start();
     *running.world.otherwise.lock().unwrap() = Ok(online());
     let mut connection = running.connect();
@@ -57,7 +57,7 @@ fn over_quota_there_is_no_look_up() {
 }
 
 #[test]
-fn too_many_wrong_passwords_are_another_429() {
+fn too_many_wrong_passwords_return_a_distinct_429() {
     let running = start();
     *running.world.auth_error.lock().unwrap() = Some(AuthError::TooManyFailures { retry_after_s: 3 });
     let answer = running.connect().ask("GET", PATH, GOOD);
@@ -67,7 +67,7 @@ fn too_many_wrong_passwords_are_another_429() {
 }
 
 #[test]
-fn what_cannot_be_known_now_is_503_and_never_false() {
+fn an_unknown_status_returns_503_and_never_offline() {
     let running = start();
     let mut connection = running.connect();
     let mut check = |code: &str| {
@@ -89,7 +89,7 @@ fn what_cannot_be_known_now_is_503_and_never_false() {
 }
 
 #[test]
-fn accounts_that_cannot_be_read_are_503() {
+fn an_unavailable_user_store_returns_503() {
     let running = start();
     *running.world.auth_error.lock().unwrap() = Some(AuthError::Unavailable);
     let answer = running.connect().ask("GET", PATH, GOOD);

@@ -94,7 +94,7 @@ fn options_names_the_methods_and_costs_nothing() {
 }
 
 #[test]
-fn other_methods_are_told_which_there_are() {
+fn an_unsupported_method_returns_the_allowed_methods() {
     let running = start();
     let mut connection = running.connect();
     for method in ["PUT", "DELETE", "PATCH", "TRACE", "BREW"] {
@@ -107,7 +107,7 @@ fn other_methods_are_told_which_there_are() {
 }
 
 #[test]
-fn other_paths_do_not_exist_and_say_what_does() {
+fn an_unknown_path_returns_the_valid_paths() {
     let running = start();
     let mut connection = running.connect();
     let paths = [

@@ -26,7 +26,7 @@ fn a_long_poll_is_answered_like_a_query_and_costs_as_much() {
 }
 
 #[test]
-fn a_wait_that_is_not_understood_is_refused_and_costs_nothing() {
+fn an_invalid_wait_is_rejected_and_not_charged() {
     let running = start();
     let mut connection = running.connect();
     for query in [
@@ -47,7 +47,7 @@ fn a_wait_that_is_not_understood_is_refused_and_costs_nothing() {
 }
 
 #[test]
-fn what_cannot_be_known_at_the_end_is_503() {
+fn an_unknown_status_after_the_wait_returns_503() {
     let running = start();
     *running.world.otherwise.lock().unwrap() = Err(StatusError::NoQuorum);
     let answer = running.connect().ask("GET", &format!("{PATH}?wait=1&for=online"), GOOD);
@@ -55,7 +55,7 @@ fn what_cannot_be_known_at_the_end_is_503() {
 }
 
 #[test]
-fn who_may_ask_no_more_while_it_waits_is_not_answered() {
+fn losing_permission_during_a_long_poll_rejects_it() {
     let running = start();
     let held = running.runtime.block_on(running.world.held.write());
     let mut connection = running.connect();
@@ -69,7 +69,7 @@ fn who_may_ask_no_more_while_it_waits_is_not_answered() {
 }
 
 #[test]
-fn so_many_wait_and_one_more_is_told_so_while_queries_go_on() {
+fn long_polls_over_the_limit_are_rejected_while_queries_continue() {
     let running = start_with(GatewayConfig { long_polls_max: 2, ..GatewayConfig::default() });
     let target = format!("{PATH}?wait=60&for=online");
     let held = running.runtime.block_on(running.world.held.write());

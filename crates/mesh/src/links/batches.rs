@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_waits_goes_in_one_batch_up_to_its_size() {
+    fn queued_calls_are_batched_up_to_the_size_limit() {
         let (sender, queue) = mpsc::channel(100);
         let backlog = Backlog::default();
         let mut batches = RequestBatches(FrameBatcher::new(queue, Arc::clone(&backlog), Arc::new(Metrics::new())));

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_find_their_calls_in_any_order() {
+    async fn responses_are_matched_to_calls_in_any_order() {
         let (link, _batches) = link(10);
         let calls: Vec<PendingCall> = (0..3).map(|_| link.begin_call(request(1), SECOND).unwrap()).collect();
         link.receive(replies(&[3, 1, 99, 2])).unwrap();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_given_up_frees_its_room() {
+    async fn a_cancelled_call_frees_its_capacity() {
         let (link, mut batches) = link(2);
         let first = link.begin_call(request(1), SECOND).unwrap();
         let _second = link.begin_call(request(1), SECOND).unwrap();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_that_wait_are_bounded_too() {
+    async fn queued_bytes_are_bounded() {
         let (link, mut batches) = link(100);
         let mut calls = Vec::new();
         let mut refusal = None;

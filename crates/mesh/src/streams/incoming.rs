@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_again_is_taken_once_and_nothing_before_its_turn() {
+    fn items_are_deduplicated_and_accepted_only_in_order() {
         let notes = Arc::new(Notes::default());
         let streams = IncomingStreams::new(notes.clone());
         assert_eq!(send(&streams, 7, 1, &["a", "b"]), (3, false));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_is_not_known_or_lacks_something_begins_anew() {
+    fn an_unknown_stream_or_a_gap_causes_a_restart() {
         let notes = Arc::new(Notes::default());
         let streams = IncomingStreams::new(notes.clone());
         assert_eq!(send(&streams, 7, 4, &["d"]), (0, true), "this node has started since");
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_begins_only_in_place_of_the_one_its_sender_knows() {
+    fn a_new_stream_replaces_only_the_predecessor_that_its_sender_names() {
         let notes = Arc::new(Notes::default());
         let streams = IncomingStreams::new(notes.clone());
         let begin = |stream, after, items: &[&'static str]| {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_to_an_item_is_said_until_the_sender_has_heard_it() {
+    fn item_responses_are_repeated_until_acknowledged() {
         let streams = IncomingStreams::new(Arc::new(Notes::default()));
         let batch = |first: u64, settled, items: &[&'static str]| {
             let items = items.iter().map(|item| Bytes::from_static(item.as_bytes())).collect();
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_is_bounded() {
+    fn pending_responses_are_bounded() {
         let streams = IncomingStreams::new(Arc::new(Notes::default()));
         let many = STREAM_RESPONSES_MAX as u64;
         let items = |count: u64| (0..count).map(|_| Bytes::from_static(b"?")).collect::<Vec<_>>();

@@ -184,11 +184,11 @@ fn run(seed: u64, restarts: bool) {
 }
 
 #[test]
-fn however_late_batches_come_each_item_is_taken_once_and_in_order() {
+fn delayed_batches_deliver_each_item_once_and_in_order() {
     (0..200).for_each(|seed| run(seed, false));
 }
 
 #[test]
-fn a_receiver_that_starts_anew_takes_what_waits_once_and_in_order() {
+fn a_restarted_receiver_gets_pending_items_once_and_in_order() {
     (0..200).for_each(|seed| run(seed, true));
 }

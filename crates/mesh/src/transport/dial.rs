@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_peer_says_is_cut_to_one_short_line() {
+    fn peer_error_text_is_truncated_to_one_short_line() {
         let status = Status::internal(format!("a\nb\u{1b}[31m{}", "é".repeat(REFUSAL_BYTES_MAX)));
         let text = status_text(&status);
         assert!(text.starts_with("ab[31mé") && text.len() <= REFUSAL_BYTES_MAX, "{text}");

@@ -89,7 +89,7 @@ mod tests {
 
     /// Time is the runtime's own.
     #[tokio::test(start_paused = true)]
-    async fn whoever_proved_nothing_makes_room_after_its_time_the_oldest_first_and_peers_stay() {
+    async fn unauthenticated_connections_are_evicted_oldest_first_after_a_grace_period() {
         let room = ConnectionLimiter::with_capacity(3);
         let mut inside = Vec::new();
         for _ in 0..3 {

@@ -13,7 +13,7 @@ use std::{
 const SECOND_NODE: NodeId = NodeId(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_is_answered_with_what_the_handler_gives() {
+async fn a_call_returns_the_handler_response() {
     let (first, second) = pair(|_| {}).await;
     assert_eq!(first.echo(2, "hello").await, Ok(Bytes::from_static(b"hello")));
     assert_eq!(first.echo(2, "").await, Ok(Bytes::new()));
@@ -98,7 +98,7 @@ async fn calls_without_a_lane_run_side_by_side() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deadline_ends_in_unknown_and_leaves_nothing_behind() {
+async fn a_timeout_has_an_unknown_outcome_and_leaks_nothing() {
     let (first, second) = pair(|c| c.call_queue_max = 1).await;
     for lane in [0, 5] {
         let since = Instant::now();
@@ -112,7 +112,7 @@ async fn a_deadline_ends_in_unknown_and_leaves_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_is_told_at_once_and_has_room_again_after_answers() {
+async fn a_full_queue_fails_fast_and_recovers_after_responses() {
     let (first, second) = pair(|c| c.call_queue_max = 4).await;
     let blocked: Vec<_> =
         (0..4).map(|_| first.mesh.begin_call(SECOND_NODE, GATE, 0, 0, Bytes::new(), WITHIN).unwrap()).collect();

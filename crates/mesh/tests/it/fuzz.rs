@@ -98,12 +98,12 @@ fn messages(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 #[test]
-fn fuzzed_messages_between_nodes_are_the_same_again_or_errors() {
+fn fuzzed_peer_messages_round_trip_or_fail() {
     run(messages(&message_examples()), |input| check_messages(input, same::<Frame>));
 }
 
 #[test]
-fn a_message_that_is_not_the_same_again_is_noticed() {
+fn the_fuzz_check_detects_a_round_trip_mismatch() {
     let forgetful: Decode = |bytes| match StreamAck::decode(bytes) {
         Ok(ack) if ack.start_over => Err("start over is forgotten".to_owned()),
         _ => Ok(false),

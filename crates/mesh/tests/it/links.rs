@@ -42,7 +42,7 @@ async fn a_broken_link_settles_all_its_calls_as_unknown_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_link_that_passes_nothing_is_noticed() {
+async fn a_stalled_link_is_detected() {
     let second = Node::identified(2, |_| {});
     let wire = Wire::to(second.mesh.local_addr()).await;
     let first = Node::identified(1, |_| {});
@@ -57,7 +57,7 @@ async fn a_link_that_passes_nothing_is_noticed() {
 
 /// Members are ids; an address is a name that is resolved at each dial.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_restarts_elsewhere_is_found_by_resolving_its_name_anew() {
+async fn a_relocated_peer_is_found_by_resolving_its_name_again() {
     let book = Arc::new(Book::default());
     let second = Node::identified(2, |_| {});
     book.0.lock().unwrap().insert("second.mesh".to_owned(), second.mesh.local_addr());
@@ -76,7 +76,7 @@ async fn a_peer_that_restarts_elsewhere_is_found_by_resolving_its_name_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_with_another_address_is_dialled_there_and_one_no_longer_named_is_let_go() {
+async fn a_changed_peer_address_is_redialled_and_a_removed_peer_is_disconnected() {
     let first = Node::identified(1, |_| {});
     let third = Node::identified(3, |_| {});
     first.mesh.set_peers(BTreeMap::from([(NodeId(2), "127.0.0.1:1".to_owned()), (NodeId(3), third.address())]));
@@ -116,7 +116,7 @@ async fn links_wait_until_both_sides_have_ids() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_panics_costs_its_link_and_nothing_else() {
+async fn a_handler_panic_closes_only_its_link() {
     let (first, second) = pair(|_| {}).await;
     let panicking = within(first.mesh.begin_call(NodeId(2), PANIC, 0, 1, Bytes::new(), MINUTE).unwrap().wait());
     // The failure is seen with the next batch, at the latest. The link may be up again at any moment, so what is
@@ -136,7 +136,7 @@ async fn a_handler_that_panics_costs_its_link_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_ends_everything_and_others_notice() {
+async fn shutdown_closes_all_links_and_peers_detect_it() {
     let (first, second) = pair(|_| {}).await;
     let call = first.mesh.begin_call(NodeId(2), NEVER, 0, 0, Bytes::new(), MINUTE).unwrap();
     second.holds(1).await;
@@ -152,7 +152,7 @@ async fn a_stop_ends_everything_and_others_notice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mesh_that_is_dropped_stops_to_listen() {
+async fn a_dropped_mesh_stops_listening() {
     let node = Node::identified(1, |_| {});
     let address = node.mesh.local_addr();
     drop(node);
@@ -176,7 +176,7 @@ async fn a_newer_link_of_the_same_peer_takes_the_place_of_the_older() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn spoiled_bytes_break_a_link_and_it_heals() {
+async fn a_link_reconnects_after_corrupted_bytes() {
     let second = Node::identified(2, |_| {});
     let wire = Wire::to(second.mesh.local_addr()).await;
     let first = Node::identified(1, |_| {});

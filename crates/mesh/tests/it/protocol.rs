@@ -87,7 +87,7 @@ async fn converse(client: &mut Client, batches: Vec<FrameBatch>) -> (Vec<Frame>,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_version_is_refused_with_a_sentence() {
+async fn an_unknown_version_is_rejected_with_a_message() {
     let node = Node::identified(2, |_| {});
     let refusal = client(&node).await.hello(HelloRequest { version: 99, claim: None }).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition);
@@ -103,7 +103,7 @@ async fn an_unknown_version_is_refused_with_a_sentence() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_is_relayed_of_a_member_to_a_member_and_never_again() {
+async fn calls_are_relayed_only_between_members_and_for_one_hop() {
     // Members 3 and 7 have no link to this node.
     let node = Node::identified(2, |_| {});
     let members = |ids: &[u64]| ids.iter().map(|id| (NodeId(*id), "127.0.0.1:1".to_owned())).collect();
@@ -236,7 +236,7 @@ impl MeshService for Impostor {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_callee_without_the_secret_is_not_believed_and_gains_no_proof_it_can_use() {
+async fn a_callee_without_the_secret_is_rejected_and_gains_no_reusable_proof() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let impostor = Arc::new(Impostor::default());
@@ -261,7 +261,7 @@ async fn a_callee_without_the_secret_is_not_believed_and_gains_no_proof_it_can_u
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_that_make_no_sense_end_their_link_only() {
+async fn invalid_frames_close_only_their_link() {
     let node = Node::identified(2, |_| {});
     let first = Node::identified(1, |_| {});
     first.link(2, node.address()).await;
@@ -275,7 +275,7 @@ async fn frames_that_make_no_sense_end_their_link_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_messages_before_the_proof_and_garbage_do_not_hurt() {
+async fn oversized_and_garbage_input_before_authentication_is_harmless() {
     let node = Node::identified(2, |_| {});
     let first = Node::identified(1, |_| {});
     first.link(2, node.address()).await;
@@ -305,7 +305,7 @@ async fn large_messages_before_the_proof_and_garbage_do_not_hurt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_proves_nothing_is_closed_in_time() {
+async fn an_unauthenticated_connection_times_out() {
     let node = Node::identified(2, |_| {});
     let mut socket = TcpStream::connect(node.mesh.local_addr()).await.unwrap();
     let mut rest = Vec::new();
@@ -316,7 +316,7 @@ async fn a_connection_that_proves_nothing_is_closed_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_that_do_not_keep_their_word_are_refused() {
+async fn snapshots_that_do_not_match_their_header_are_rejected() {
     let node = Node::identified(2, |_| {});
     let head = |version: u32, data_bytes: u64| SnapshotChunk {
         part: Some(snapshot_chunk::Part::Head(SnapshotHead { version, group: 0, head: Bytes::new(), data_bytes })),

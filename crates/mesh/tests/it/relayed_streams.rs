@@ -58,7 +58,7 @@ impl Trio {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_goes_over_the_common_node_and_back_again_loses_and_doubles_nothing() {
+async fn switching_a_stream_to_a_relay_and_back_has_no_loss_or_duplicates() {
     let trio = trio().await;
     let (sent, over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let (streams, counted, ends) = (trio.streams.clone(), sent.clone(), over.clone());
@@ -93,7 +93,7 @@ async fn a_stream_that_goes_over_the_common_node_and_back_again_loses_and_double
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_counts_as_taken_while_no_way_is_left_and_everything_is_taken_once_there_is_one() {
+async fn items_stay_unacknowledged_without_a_path_and_arrive_once_one_exists() {
     let trio = trio().await;
     assert!(within(trio.streams.send(PEER, item(1)).await.unwrap().wait_for_ack()).await);
     trio.wire.set(Mode::Cut);

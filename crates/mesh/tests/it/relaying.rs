@@ -67,7 +67,7 @@ impl Net {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pair_without_a_link_goes_over_a_node_that_both_reach_until_the_link_is_back() {
+async fn disconnected_peers_use_a_relay_until_their_link_recovers() {
     let net = Net::of(3).await;
     let first = net.node(1);
     net.set([1, 2], Mode::Cut);
@@ -99,7 +99,7 @@ async fn a_pair_without_a_link_goes_over_a_node_that_both_reach_until_the_link_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lowest_common_node_is_taken_and_the_next_one_when_it_goes() {
+async fn the_lowest_relay_is_chosen_with_failover_to_the_next() {
     let mut net = Net::of(4).await;
     net.set([1, 2], Mode::Cut);
     net.relayed(1, 2, 3).await;
@@ -119,7 +119,7 @@ async fn the_lowest_common_node_is_taken_and_the_next_one_when_it_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_relayed_to_a_node_that_nobody_reaches_nor_over_two_nodes() {
+async fn no_call_is_relayed_to_an_unreachable_node_or_over_two_relays() {
     let mut net = Net::of(5).await;
     // Between 1 and 4 there is only the way over 3 and 5; 2 is dead.
     for pair in [[1, 4], [1, 5], [3, 4]] {

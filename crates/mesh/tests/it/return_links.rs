@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 #[tokio::test]
-async fn a_peer_that_nobody_can_dial_is_called_on_the_connection_that_it_dialled() {
+async fn an_undialable_peer_is_called_over_its_outbound_connection() {
     let (first, second) = (Node::identified(1, |_| {}), Node::identified(2, |_| {}));
     let wall = Wire::to(first.mesh.local_addr()).await;
     wall.set(Mode::Cut);
@@ -36,7 +36,7 @@ async fn a_peer_that_nobody_can_dial_is_called_on_the_connection_that_it_dialled
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_hears_nothing_that_was_dialled_to_it_is_soon_called_on_its_own_connections() {
+async fn calls_fall_back_to_outbound_connections_of_a_peer_whose_inbound_ones_stall() {
     let net = Net::of(3).await;
     net.set_one_way([2, 1], Mode::Stall);
     net.set_one_way([3, 1], Mode::Stall);

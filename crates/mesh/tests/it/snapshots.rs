@@ -28,7 +28,7 @@ async fn a_snapshot_of_20_mib_arrives_whole_while_calls_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_snapshot_arrives_and_a_refusal_comes_back_as_one() {
+async fn an_empty_snapshot_is_delivered_and_a_rejection_is_returned() {
     let (first, _second) = pair(|_| {}).await;
     let answer = first.mesh.send_snapshot(NodeId(2), 0, Bytes::new(), Bytes::new(), WITHIN).await;
     assert_eq!(answer, Ok(Bytes::from_static(b"from 1 group 0 head 0 0 bytes sum 0")));

@@ -134,7 +134,7 @@ pub(crate) fn item(number: u64) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_link_that_is_cut_again_and_again_loses_and_doubles_nothing() {
+async fn repeated_link_failures_cause_no_loss_or_duplicates() {
     const ITEMS: u64 = 30_000;
     let pair = pair().await;
     let streams = pair.streams.clone();
@@ -164,7 +164,7 @@ async fn a_link_that_is_cut_again_and_again_loses_and_doubles_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receiver_that_has_started_since_is_told_the_opening_first() {
+async fn a_restarted_receiver_gets_the_stream_opening_first() {
     let pair = pair().await;
     assert!(within(pair.streams.send(PEER, item(0)).await.unwrap().wait_for_ack()).await);
     let fresh = Arc::new(Notes::default());
@@ -178,7 +178,7 @@ async fn a_receiver_that_has_started_since_is_told_the_opening_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_takes_nothing_makes_senders_wait_until_its_stream_ends() {
+async fn a_stalled_peer_blocks_senders_until_its_stream_ends() {
     let pair = pair().await;
     pair.wire.set(Mode::Stall);
     let large = Bytes::from(vec![0; 1024 * 1024]);
@@ -211,7 +211,7 @@ async fn many_items_arrive_in_order_however_fast_they_are_sent() {
 }
 
 #[tokio::test]
-async fn what_a_slow_consumer_has_counts_as_taken_later_and_holds_up_nothing() {
+async fn items_for_a_slow_consumer_are_acknowledged_late_without_blocking_others() {
     const ASKED: Duration = Duration::from_millis(200);
     let pair = pair().await;
     *pair.notes.slow.lock().unwrap() = BTreeMap::from([(item(1), ASKED), (item(2), Duration::MAX)]);

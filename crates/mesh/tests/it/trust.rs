@@ -23,7 +23,7 @@ async fn refused(from: &Node, to: &Node, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_secret_opens_the_link_and_never_travels() {
+async fn the_secret_authenticates_a_link_without_being_transmitted() {
     const SECRET: &str = "a-long-enough-secret-to-look-for";
     let second = Node::identified(2, secret(SECRET));
     let wire = Wire::to(second.mesh.local_addr()).await;
@@ -77,7 +77,7 @@ async fn nodes_connect_in_both_directions_if_they_have_any_secret_in_common() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_of_another_cluster_are_refused_with_a_sentence() {
+async fn peers_of_another_cluster_are_rejected_with_a_message() {
     let lab = Node::identified(1, secret("one"));
     let named = Node::identified(2, |c| {
         c.secret = Some("one".to_owned());
@@ -114,7 +114,7 @@ async fn without_protection_no_address_but_loopback_is_listened_on_or_dialled() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_tls_only_certificates_of_the_authority_link_and_nothing_is_readable() {
+async fn tls_links_are_encrypted_and_require_a_certificate_from_the_ca() {
     let authority = Authority::new();
     let with = |files: MeshTls| move |config: &mut MeshConfig| config.tls = Some(files);
     let second = Node::identified(2, with(authority.files()));
@@ -133,7 +133,7 @@ async fn with_tls_only_certificates_of_the_authority_link_and_nothing_is_readabl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewed_certificates_count_for_new_connections_and_links_go_on() {
+async fn renewed_certificates_apply_to_new_connections_and_keep_existing_links() {
     let (old, new) = (Authority::new(), Authority::new());
     let files = old.files();
     let second = Node::identified(2, |c| c.tls = Some(files));
@@ -152,7 +152,7 @@ async fn renewed_certificates_count_for_new_connections_and_links_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_proves_the_secret_may_ask_to_join_and_nobody_else() {
+async fn a_join_request_requires_the_secret() {
     let member = Node::identified(1, secret("one"));
     let newcomer = Node::start(secret("one"));
     let stranger = Node::start(secret("two"));

@@ -49,7 +49,7 @@ mod tests {
     use std::num::NonZeroU16;
 
     #[test]
-    fn only_what_ends_a_handshake_waits_and_in_order() {
+    fn only_final_acknowledgements_are_deferred_and_they_keep_their_order() {
         let id = |number| NonZeroU16::new(number).unwrap();
         let puback = |number| Outgoing::PubAck(id(number), ReasonCode::Success);
         let pubcomp = Outgoing::PubComp(id(3), ReasonCode::Success);

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_what_the_codec_reads() {
+    fn an_encoded_publish_is_decoded_by_the_codec() {
         for payload in [0, 100, 20_000, 3_000_000] {
             let publish = full(payload);
             let mut bytes = BytesMut::copy_from_slice(written(&publish, Protocol::V5, 0).unwrap());
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_mqtt_cannot_carry_is_not_written() {
+    fn a_message_that_mqtt_cannot_represent_is_not_encoded() {
         let with = |change: fn(&mut Message)| {
             let mut publish = full(0);
             let mut message = (*publish.delivery.message).clone();

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_accepted_socket_finds_out_that_its_client_is_gone() {
+    async fn an_accepted_socket_detects_a_dead_peer() {
         let listener = Listener::open("127.0.0.1:0".parse().unwrap(), 8).unwrap();
         let _client = tokio::net::TcpStream::connect(listener.address).await.unwrap();
         let (tcp, _) = listener.accept().await;

@@ -172,7 +172,7 @@ mod tests {
                         Sec-WebSocket-Protocol: chat, mqtt\r\n\r\n";
 
     #[test]
-    fn a_proper_upgrade_is_taken() {
+    fn a_valid_upgrade_is_accepted() {
         let wanted = Upgrade { key: "dGhlIHNhbXBsZSBub25jZQ==".into(), protocol: "mqtt" };
         assert_eq!(parse(GOOD), Ok(wanted.clone()));
         for path in ["/mqtt?x=1", "/mqtt/", "/", "/?x=1"] {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_its_status() {
+    fn an_invalid_upgrade_is_rejected_with_its_status() {
         for (from, to, refused) in [
             ("GET /mqtt", "GET /mqtt/x", UpgradeError::NotFound),
             ("GET /mqtt", "GET /MQTT", UpgradeError::NotFound),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_head_is_taken_off_whole_and_no_longer_than_allowed() {
+    fn a_request_head_is_consumed_whole_and_limited_in_size() {
         let mut src = BytesMut::copy_from_slice("GET / HTTP/1.1\r\n\r\nrest");
         assert_eq!(RequestHead.decode(&mut src), Ok(Some("GET / HTTP/1.1\r\n\r\n".into())));
         assert_eq!(src.as_ref(), b"rest");

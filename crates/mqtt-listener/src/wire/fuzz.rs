@@ -239,7 +239,7 @@ fn target(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 #[test]
-fn fuzzed_wire_bytes_are_packets_or_faults_with_a_code_and_packets_stay_the_same() {
+fn fuzzed_wire_bytes_round_trip_as_packets_or_fail_with_a_code() {
     run(target(&examples()), |input| check(input, |wire, src| wire.decode(src)));
 }
 
@@ -259,7 +259,7 @@ fn the_examples_are_packets_of_every_kind() {
 }
 
 #[test]
-fn a_decoder_that_lets_wrong_things_pass_is_noticed() {
+fn the_fuzz_check_detects_a_lenient_decoder() {
     let plan = Plan { seed: 1, effort: Effort::Cases(25_000) };
     let broken: [(Decode, &str); 4] = [
         // Forgets what it had read when a frame is not whole.

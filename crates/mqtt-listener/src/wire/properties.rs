@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn each_property_stands_where_table_2_4_has_it_and_nowhere_else() {
+    fn properties_are_allowed_only_where_mqtt_table_2_4_lists_them() {
         let table: [(u8, &[PropertyContext]); 17] = [
             (0x01, &[PropertyContext::Publish, PropertyContext::Will]),
             (0x02, &[PropertyContext::Publish, PropertyContext::Will]),

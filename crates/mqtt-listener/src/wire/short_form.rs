@@ -36,7 +36,7 @@ mod tests {
     use std::num::NonZeroU16;
 
     #[test]
-    fn packets_are_as_short_as_they_may_be() {
+    fn packets_use_their_shortest_encoding() {
         let id = NonZeroU16::new(0x1234).unwrap();
         let disconnect = |code| Outgoing::Disconnect { code, server_reference: None, reason_string: "" };
         for (outgoing, bytes) in [

@@ -61,7 +61,7 @@ fn a_bridge_gets_no_echo_and_its_messages_are_marked() {
 }
 
 #[test]
-fn a_connect_arrives_in_any_pieces() {
+fn a_connect_is_decoded_from_any_fragmentation() {
     for bytes in [V31, V311, V5] {
         for cut in 1..bytes.len() {
             let wire = WireCodec::new(1000, NamePolicy::Any, false);
@@ -78,7 +78,7 @@ fn a_connect_arrives_in_any_pieces() {
 }
 
 #[test]
-fn a_long_connect_of_mqtt_31_keeps_its_length_when_dressed_as_311() {
+fn a_long_mqtt_31_connect_keeps_its_length_when_rewritten_as_311() {
     for id_len in [1_usize, 100, 110, 114, 115, 116, 120, 800] {
         let mut body = b"\x00\x06MQIsdp\x03\x02\x00\x3c".to_vec();
         body.extend_from_slice(&u16::try_from(id_len).unwrap().to_be_bytes());
@@ -94,7 +94,7 @@ fn a_long_connect_of_mqtt_31_keeps_its_length_when_dressed_as_311() {
 }
 
 #[test]
-fn what_is_no_mqtt_is_known_at_once() {
+fn non_mqtt_input_is_rejected_immediately() {
     assert_eq!(first(b"G"), Err(DecodeFault::NotMqtt));
     assert_eq!(first(b"\xc0\x00"), Err(DecodeFault::NotMqtt), "MQTT-3.1.0-1");
     assert_eq!(first(b"\x10\x0a\x00\x04HTTP\x04\x02\x00\x00"), Err(DecodeFault::NotMqtt));
@@ -147,7 +147,7 @@ fn an_empty_client_id_without_clean_session_is_named_as_such() {
 }
 
 #[test]
-fn a_publish_is_never_in_pieces() {
+fn a_publish_is_decoded_only_when_complete() {
     let mut bytes = b"\x32\xf6\x03\x00\x01t\x00\x07".to_vec(); // 502 bytes follow, 497 of them payload
     bytes.extend([0; 497]);
     let wire = connected(V311);

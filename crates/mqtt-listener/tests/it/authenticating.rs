@@ -101,7 +101,7 @@ async fn a_wrong_answer_and_a_method_that_is_not_known_are_refused_without_a_cla
 }
 
 #[tokio::test]
-async fn an_exchange_that_is_not_gone_on_with_ends_with_the_time_of_the_connect() {
+async fn an_abandoned_auth_exchange_ends_at_the_connect_timeout() {
     let world = world(Limits { connect_timeout_ms: 200, ..Limits::default() }).await;
     let mut raw = world.open().await;
     raw.send(&v5_with("c", 0, &properties("back", b"ada"))).await;
@@ -110,7 +110,7 @@ async fn an_exchange_that_is_not_gone_on_with_ends_with_the_time_of_the_connect(
 }
 
 #[tokio::test]
-async fn an_open_connection_proves_its_account_again_and_no_other() {
+async fn reauthentication_must_use_the_same_user() {
     let world = world(Limits::default()).await;
     let mut raw = connect_as(&world, "ada").await;
     raw.send(&auth(0x19, "back", b"ada")).await;

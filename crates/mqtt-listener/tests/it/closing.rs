@@ -10,7 +10,7 @@ use rollcall_types::{ClientId, DisconnectReason};
 use std::time::{Duration, Instant};
 
 #[tokio::test]
-async fn b_062_b_081_the_loser_of_a_takeover_is_told_in_mqtt_5_and_closed_in_mqtt_3() {
+async fn b_062_b_081_a_takeover_sends_disconnect_in_mqtt_5_and_closes_in_mqtt_3() {
     let world = World::new().await;
     for (old, farewell) in [(v5("a", 60), &b"\xe0\x02\x8e\x00"[..]), (v311("a", 60), b""), (v31("a", 60), b"")] {
         let mut old = world.connect(&old).await;
@@ -28,7 +28,7 @@ async fn b_062_b_081_the_loser_of_a_takeover_is_told_in_mqtt_5_and_closed_in_mqt
 }
 
 #[tokio::test]
-async fn a_kicked_client_is_told_0x98() {
+async fn a_kicked_client_receives_0x98() {
     let world = World::new().await;
     let mut raw = world.connect(&v5("a", 60)).await;
     world.broker.connections.claim_ended(
@@ -43,7 +43,7 @@ async fn a_kicked_client_is_told_0x98() {
 }
 
 #[tokio::test]
-async fn what_a_client_still_sends_after_its_farewell_does_not_reset_the_connection() {
+async fn client_data_after_disconnect_does_not_reset_the_connection() {
     let world = World::new().await;
     let mut raw = world.connect(&v5("a", 60)).await;
     raw.send(b"\x36\x03\x00\x01t").await;
@@ -56,7 +56,7 @@ async fn what_a_client_still_sends_after_its_farewell_does_not_reset_the_connect
 }
 
 #[tokio::test]
-async fn a_lease_lost_between_claim_and_connack_gives_nothing_but_the_close() {
+async fn losing_the_lease_between_claim_and_connack_closes_silently() {
     let world = World::new().await;
     world.store.hold();
     let mut raw = world.open().await;
@@ -70,7 +70,7 @@ async fn a_lease_lost_between_claim_and_connack_gives_nothing_but_the_close() {
 }
 
 #[tokio::test]
-async fn after_the_lease_not_a_byte_is_sent_even_before_anybody_closes() {
+async fn nothing_is_sent_after_lease_expiry_even_before_the_close() {
     let world = World::new().await;
     let mut raw = world.subscriber(&v311("a", 60)).await;
     world.lease.lose();
@@ -175,7 +175,7 @@ async fn listeners_close_and_open_again_at_the_same_address_while_connections_li
 }
 
 #[tokio::test]
-async fn an_address_in_use_is_told_and_nothing_listens() {
+async fn an_address_in_use_is_reported_and_no_listener_starts() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let world = World::new().await;
     let config = rollcall_mqtt_listener::ListenerConfig {

@@ -92,7 +92,7 @@ async fn credentials_and_the_will_reach_the_claim() {
 }
 
 #[tokio::test]
-async fn each_refusal_is_told_in_the_code_of_its_version_and_the_connection_closed() {
+async fn a_rejected_connect_gets_the_code_for_its_version_and_is_closed() {
     let world = World::new().await;
     let told = |v5_code: u8, v3_code: u8, what: &'static str| {
         let world = &world;
@@ -134,7 +134,7 @@ async fn each_refusal_is_told_in_the_code_of_its_version_and_the_connection_clos
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_while_its_claim_waits_holds_nothing() {
+async fn a_disconnect_during_a_claim_leaks_nothing() {
     let world = World::new().await;
     world.store.hold();
     let mut raw = world.open().await;

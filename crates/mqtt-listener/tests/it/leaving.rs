@@ -35,7 +35,7 @@ async fn sees_nothing(raw: &Raw) {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_sees_the_close_once_its_end_is_on_record() {
+async fn the_socket_closes_after_the_disconnect_is_recorded() {
     let world = World::new().await;
     for ends_its_side in [false, true] {
         let mut raw = left(&world, ends_its_side).await;
@@ -47,7 +47,7 @@ async fn a_client_that_leaves_sees_the_close_once_its_end_is_on_record() {
 }
 
 #[tokio::test]
-async fn a_lost_lease_closes_a_client_that_leaves_at_once() {
+async fn a_lost_lease_immediately_closes_a_disconnecting_client() {
     let world = World::new().await;
     for ends_its_side in [false, true] {
         let mut raw = left(&world, ends_its_side).await;
@@ -64,7 +64,7 @@ async fn a_lost_lease_closes_a_client_that_leaves_at_once() {
 }
 
 #[tokio::test]
-async fn a_disconnect_counts_behind_packets_whose_answers_nobody_awaits() {
+async fn a_disconnect_is_honoured_after_packets_with_unread_responses() {
     let world = World::new().await;
     let all =
         [PINGREQ, &subscribe_v3("t"), &publish(0x32, 5, b"", b"1"), &publish(0x34, 5, b"", b"2"), PINGREQ, DISCONNECT]
@@ -81,7 +81,7 @@ async fn a_disconnect_counts_behind_packets_whose_answers_nobody_awaits() {
 }
 
 #[tokio::test]
-async fn a_disconnect_counts_while_messages_are_on_their_way_to_the_client() {
+async fn a_disconnect_is_honoured_while_deliveries_are_in_flight() {
     let world = World::new().await;
     for number in 0..100 {
         let mut raw = world.subscriber(&v311("a", 60)).await;
@@ -98,7 +98,7 @@ async fn a_disconnect_counts_while_messages_are_on_their_way_to_the_client() {
 }
 
 #[tokio::test]
-async fn a_disconnect_counts_behind_a_message_that_is_still_being_committed() {
+async fn a_disconnect_is_honoured_after_an_uncommitted_publish() {
     let retained = Arc::new(FakeRetained::default());
     let world =
         World::extended(Limits::default(), Extensions { retained: Some(retained.clone()), ..Extensions::default() })
@@ -116,7 +116,7 @@ async fn a_disconnect_counts_behind_a_message_that_is_still_being_committed() {
 }
 
 #[tokio::test]
-async fn a_disconnect_counts_behind_messages_that_are_over_quota() {
+async fn a_disconnect_is_honoured_after_over_quota_publishes() {
     let world = World::new().await;
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let mut raw = world.connect(&v311("a", 60)).await;

@@ -12,7 +12,7 @@ async fn over(world: &World, rates: &[RateLimitedPacket]) {
 }
 
 #[tokio::test]
-async fn a_connection_too_many_gets_0x97_and_one_too_soon_0x9f_and_mqtt_3_return_code_3() {
+async fn connection_count_and_rate_limits_return_0x97_and_0x9f_or_mqtt_3_code_3() {
     let world = World::new().await;
     world.broker.limits.set_shares(0, usize::MAX);
     assert_eq!(world.refused(&v5("c", 60)).await[..4], [0x20, 3, 0, 0x97]);
@@ -26,7 +26,7 @@ async fn a_connection_too_many_gets_0x97_and_one_too_soon_0x9f_and_mqtt_3_return
 }
 
 #[tokio::test]
-async fn a_subscription_too_many_or_too_soon_gets_0x97_and_mqtt_3_0x80() {
+async fn subscription_count_and_rate_limits_return_0x97_or_mqtt_3_0x80() {
     let world = World::new().await;
     let (mut newer, mut older) = (world.connect(&v5("n", 60)).await, world.connect(&v311("o", 60)).await);
     for limit in ["level", "rate"] {
@@ -44,7 +44,7 @@ async fn a_subscription_too_many_or_too_soon_gets_0x97_and_mqtt_3_0x80() {
 }
 
 #[tokio::test]
-async fn an_unsubscribe_too_soon_gets_0x83_and_with_mqtt_3_it_waits() {
+async fn a_rate_limited_unsubscribe_gets_0x83_or_waits_in_mqtt_3() {
     let world = World::new().await;
     let (mut newer, mut older) = (world.connect(&v5("n", 60)).await, world.connect(&v311("o", 60)).await);
     newer.send(&subscribe_v5("t")).await;

@@ -7,7 +7,7 @@ use crate::{
 use rollcall_types::DisconnectReason;
 
 #[tokio::test]
-async fn what_is_no_connect_is_closed_without_an_answer() {
+async fn a_first_packet_other_than_connect_closes_silently() {
     let world = World::new().await;
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"\xc0\x00", b"\x30\x03\x00\x01t", b"\x10\x06\x00\x04HTTP"] {
         let mut raw = world.open().await;
@@ -29,7 +29,7 @@ async fn an_unknown_protocol_level_is_answered_in_a_form_its_client_can_read() {
 }
 
 #[tokio::test]
-async fn a_connect_that_breaks_a_rule_is_refused_as_its_version_can() {
+async fn an_invalid_connect_is_rejected_according_to_its_version() {
     let world = World::new().await;
     let v5_will = [b"\x00\x04MQTT\x05\x06\x00\x00\x00", &text("c")[..], b"\x00", &text("a/#"), &text("m")].concat();
     for (connect, answer) in [
@@ -81,7 +81,7 @@ async fn an_open_connection_that_breaks_a_rule_ends_with_the_code_and_its_claim_
 }
 
 #[tokio::test]
-async fn a_farewell_arrives_although_the_client_goes_on_sending() {
+async fn a_disconnect_packet_reaches_a_client_that_keeps_sending() {
     let world = World::new().await;
     let mut raw = world.connect(&v5("c", 60)).await;
     let mut bytes = b"\xe1\x00".to_vec();

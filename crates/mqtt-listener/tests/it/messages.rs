@@ -37,7 +37,7 @@ async fn clients_of_all_versions_talk_to_each_other() {
 }
 
 #[tokio::test]
-async fn properties_of_mqtt_5_travel_with_the_message_and_stay_behind_for_mqtt_3() {
+async fn properties_are_forwarded_to_mqtt_5_and_stripped_for_mqtt_3() {
     let world = World::new().await;
     let mut five = world.connect(&v5("five", 60)).await;
     let mut three = world.connect(&v311("three", 60)).await;
@@ -68,7 +68,7 @@ async fn properties_of_mqtt_5_travel_with_the_message_and_stay_behind_for_mqtt_3
 }
 
 #[tokio::test]
-async fn a_message_that_expires_at_once_is_acknowledged_and_reaches_nobody() {
+async fn a_message_with_zero_expiry_is_acknowledged_but_not_delivered() {
     let world = World::new().await;
     let mut raw = world.subscriber(&v5("a", 60)).await;
     raw.send(&packet(0x32, &[&text("t")[..], b"\x00\x01\x05\x02\x00\x00\x00\x00never"].concat())).await;
@@ -87,7 +87,7 @@ async fn large_payloads_pass_whole_in_both_directions() {
 }
 
 #[tokio::test]
-async fn a_client_that_cannot_take_an_answer_is_told_so_and_closed() {
+async fn a_response_too_large_for_the_client_disconnects_it_with_a_reason() {
     // MQTT-3.1.2-24; it would wait for the answer for ever.
     let world = World::new().await;
     let most = |bytes| [0x27, 0, 0, 0, bytes];
@@ -105,7 +105,7 @@ async fn a_client_that_cannot_take_an_answer_is_told_so_and_closed() {
 }
 
 #[tokio::test]
-async fn over_quota_mqtt_5_is_told_qos_0_is_dropped_and_mqtt_3_waits() {
+async fn over_quota_mqtt_5_is_rejected_qos_0_is_dropped_and_mqtt_3_waits() {
     let world = World::new().await;
     let mut five = world.connect(&v5("five", 60)).await;
     let mut three = world.connect(&v311("three", 1)).await;

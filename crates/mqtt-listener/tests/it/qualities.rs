@@ -43,7 +43,7 @@ async fn members_of_a_shared_subscription_take_turns() {
 }
 
 #[tokio::test]
-async fn what_a_client_publishes_to_itself_comes_before_its_handshake_ends() {
+async fn a_publish_to_self_is_delivered_before_its_final_acknowledgement() {
     let world = World::new().await;
     let mut raw = world.subscriber(&v5_with("a", 60, b"\x21\x00\x02")).await;
     for number in 1..=20 {
@@ -97,7 +97,7 @@ async fn acknowledgements_wait_for_the_other_nodes_and_keep_their_order() {
 }
 
 #[tokio::test]
-async fn a_message_too_large_for_its_client_leaves_its_place_to_the_next() {
+async fn a_message_too_large_for_its_client_frees_its_in_flight_slot() {
     // MQTT-3.1.2-25: a window of one is not blocked by what was never sent.
     let world = World::new().await;
     let mut small = world.subscriber(&v5_with("small", 60, b"\x27\x00\x00\x00\x40\x21\x00\x01")).await;

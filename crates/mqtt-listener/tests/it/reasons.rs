@@ -55,7 +55,7 @@ async fn refusals_are_explained() {
 }
 
 #[tokio::test]
-async fn who_wants_no_words_or_has_no_room_for_them_gets_the_code_alone() {
+async fn the_reason_string_is_omitted_if_unwanted_or_too_large() {
     // MQTT-3.1.2-29, MQTT-3.1.2-24
     let world = world().await;
     for properties in [NOT_WANTED, LITTLE_ROOM] {
@@ -67,7 +67,7 @@ async fn who_wants_no_words_or_has_no_room_for_them_gets_the_code_alone() {
 }
 
 #[tokio::test]
-async fn what_is_accepted_is_not_explained() {
+async fn successful_responses_have_no_reason_string() {
     let world = world().await;
     let mut raw = world.connect(&v5_with("a", 60, b"")).await;
     raw.send(&subscribe_v5("t")).await;

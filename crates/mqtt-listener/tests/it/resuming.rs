@@ -86,7 +86,7 @@ async fn a_clean_start_discards_the_session_and_an_expiry_of_zero_ends_it() {
 }
 
 #[tokio::test]
-async fn a_qos_2_message_that_reached_nobody_before_its_connection_ended_is_taken_anew_on_the_next() {
+async fn an_undelivered_qos_2_publish_is_accepted_again_after_reconnect() {
     let world = World::new().await;
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let first = connect(&world, &v311_kept("w"), false).await;
@@ -99,7 +99,7 @@ async fn a_qos_2_message_that_reached_nobody_before_its_connection_ended_is_take
 }
 
 #[tokio::test]
-async fn mqtt_3_is_not_told_that_a_message_was_taken_when_that_failed_after_its_connection() {
+async fn an_mqtt_3_publish_that_fails_after_disconnect_is_not_acknowledged() {
     let retained = Arc::new(FakeRetained::default());
     let world =
         World::extended(Limits::default(), Extensions { retained: Some(retained.clone()), ..Extensions::default() })
@@ -121,8 +121,7 @@ async fn mqtt_3_is_not_told_that_a_message_was_taken_when_that_failed_after_its_
 }
 
 #[tokio::test]
-async fn a_qos_2_message_whose_verdict_comes_after_its_connection_is_acknowledged_on_the_next_and_not_handed_on_again()
-{
+async fn a_qos_2_publish_completed_after_disconnect_is_acknowledged_on_reconnect_without_redelivery() {
     let world = World::new().await;
     let mut first = connect(&world, &v311_kept("w"), false).await;
     let (answer, waiting) = oneshot::channel();

@@ -45,7 +45,7 @@ async fn b_120_a_client_that_pings_stays_and_is_closed_counting_from_its_last_pa
 }
 
 #[tokio::test]
-async fn another_keep_alive_holds_an_open_connection_without_dropping_it() {
+async fn a_keep_alive_change_applies_without_closing_the_connection() {
     let world = World::new().await;
     let (mut shorter, mut longer) = (world.connect(&v5("shorter", 60)).await, world.connect(&v311("longer", 1)).await);
     for (client, epoch, keep_alive_s) in [("longer", 2, 60), ("shorter", 1, 1)] {
@@ -62,7 +62,7 @@ async fn another_keep_alive_holds_an_open_connection_without_dropping_it() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_a_large_message_slowly_is_heard_all_the_while() {
+async fn a_client_stays_alive_while_slowly_receiving_a_large_message() {
     let world = World::new().await;
     let mut slow = world.subscriber(&v5("slow", 1)).await;
     let mut writer = world.connect(&v311("w", 0)).await;
@@ -123,7 +123,7 @@ async fn a_packet_of_the_client_comes_through_while_a_large_message_waits_for_it
 }
 
 #[tokio::test]
-async fn b_123_a_socket_without_connect_is_closed_at_its_deadline_without_a_word() {
+async fn b_123_a_socket_without_connect_is_closed_silently_at_its_deadline() {
     let world = World::with(Limits { connect_timeout_ms: 400, ..Limits::default() }).await;
     let start = Instant::now();
     let mut silent = world.open().await;

@@ -56,7 +56,7 @@ fn start(id: u64, tls: MeshTls) -> (Arc<Mesh>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_that_change_are_in_force_without_a_restart_and_broken_ones_are_not() {
+async fn changed_certificate_files_are_reloaded_unless_invalid() {
     let (old, new) = (Authority::new(), Authority::new());
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let files = old.write(here.path());

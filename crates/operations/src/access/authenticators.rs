@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authenticator_that_lacks_something_says_what_to_set() {
+    fn an_incomplete_authenticator_names_the_missing_setting() {
         for (named, says) in [
             (Authenticator::Jwt, "[auth.jwt]: set secret"),
             (Authenticator::Jwks, "[auth.jwks]: set exactly one of url"),

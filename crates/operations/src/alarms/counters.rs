@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_needs_a_minute_a_drop_does_not_and_both_end_when_quiet() {
+    fn limit_alarms_fire_after_a_minute_drop_alarms_immediately_and_both_clear() {
         let (mut watch, start) = (CounterWatch::default(), Instant::now());
         let mut sample = |second: u64, hits: u64, drops: u64| {
             let samples = recorded(|| {

@@ -470,7 +470,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_flaw_of_a_file_has_a_refusal() {
+    fn every_backup_file_error_maps_to_a_rejection() {
         let place = String::new();
         let flaws = [
             (BackupFileError::NotABackup, RestoreError::NotABackup),

@@ -158,7 +158,7 @@ mod tests {
     use std::cell::Cell;
 
     #[tokio::test]
-    async fn a_log_that_grows_during_the_question_is_no_old_one_and_one_that_stays_behind_is() {
+    async fn a_log_is_stale_only_if_it_does_not_catch_up_during_the_check() {
         for (grows_to, objection) in [(9, None), (5, Some(RejoinRejection::OldDirectory))] {
             let end = Cell::new(5);
             let ends = || LogEnds::from([(GroupId(1), end.get())]);

@@ -24,7 +24,7 @@ fn hold<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, values:
 }
 
 #[test]
-fn a_newcomers_beginning_of_format_1_is_read_and_written_as_ever() {
+fn format_1_new_member_state_encoding_is_stable() {
     let addresses = NodeAddresses {
         mesh: "n1.example:7883".to_owned(),
         mqtt: Some("n1.example:1883".to_owned()),
@@ -50,7 +50,7 @@ fn a_newcomers_beginning_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn messages_of_format_1_are_read_and_written_as_ever() {
+fn format_1_membership_message_encoding_is_stable() {
     let full = MessageProperties {
         utf8_payload: true,
         expiry_s: Some(3600),

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_early_if_disconnecting_does_not_help() {
+    fn a_rebalance_ends_early_if_disconnecting_does_not_help() {
         assert_eq!(run(UNEVEN, |former, _| Some(former)), (Err(Obstacle::NoProgress), 100, 10));
         assert_eq!(run(UNEVEN, |former, _| Some(NodeId(2 - former.0))), (Err(Obstacle::NoProgress), 100, 10));
         assert_eq!(run(UNEVEN, |_, _| None), (Err(Obstacle::ClientsMissing), 100, 10));

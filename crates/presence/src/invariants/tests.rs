@@ -152,7 +152,7 @@ fn a_wrong_count_of_online_clients_is_noticed() {
 }
 
 #[test]
-fn a_step_back_is_noticed() {
+fn a_state_regression_is_detected() {
     let after = sound();
     let back = |spoil: fn(&mut PartitionState)| {
         let mut before = sound();
@@ -189,7 +189,7 @@ fn a_step_back_is_noticed() {
 }
 
 #[test]
-fn the_cheap_check_notices_what_the_last_entry_broke_and_says_it_once() {
+fn the_incremental_check_reports_a_new_violation_once() {
     let broken = |spoil: fn(&mut PartitionState)| {
         let mut state = sound();
         let mut watch = InvariantCheckpoint::new(&state);
@@ -230,7 +230,7 @@ fn the_cheap_check_notices_what_the_last_entry_broke_and_says_it_once() {
 }
 
 #[test]
-fn the_cheap_check_goes_on_behind_what_the_feed_dropped() {
+fn the_incremental_check_continues_after_feed_eviction() {
     let mut state =
         PartitionState::new(PartitionId(0), PartitionLimits { feed_entries_max: 1, feed_age_ms_max: 10_000 });
     let mut watch = InvariantCheckpoint::new(&state);

@@ -328,11 +328,11 @@ fn exhaust(world: SmallWorld, states_min: usize) {
 }
 
 #[test]
-fn two_clients_on_two_nodes_keep_every_promise_in_every_order_of_delivery() {
+fn invariants_hold_for_two_clients_on_two_nodes_in_every_delivery_order() {
     exhaust(SmallWorld { nodes: 2, operations_max: 4, fences_max: 1 }, 50_000);
 }
 
 #[test]
-fn two_clients_on_three_nodes_keep_every_promise_in_every_order_of_delivery() {
+fn invariants_hold_for_two_clients_on_three_nodes_in_every_delivery_order() {
     exhaust(SmallWorld { nodes: 3, operations_max: 3, fences_max: 2 }, 40_000);
 }

@@ -10,7 +10,7 @@ fn at(index: u64, ordinal: u32) -> FeedPosition {
 }
 
 #[test]
-fn a_feed_that_keeps_nothing_still_tells_gaps_from_missed_nothing() {
+fn a_feed_without_retention_distinguishes_gaps_from_being_caught_up() {
     let mut world = World::new(0);
     assert_eq!(world.state.feed().after(None, 10), Ok(Vec::new()));
     world.operate(owner(1, 1), claim("car"));
@@ -36,7 +36,7 @@ fn a_reader_shares_the_entries_instead_of_copying_them() {
 }
 
 #[test]
-fn what_is_too_old_goes_with_the_next_log_entry_and_is_a_gap_for_who_has_not_read_it() {
+fn expired_feed_entries_are_evicted_on_apply_and_lagging_readers_see_a_gap() {
     let mut world = World::limited(PartitionLimits { feed_entries_max: 100, feed_age_ms_max: 1000 });
     for now in [0, 500, 1000] {
         world.now = now;
@@ -57,7 +57,7 @@ fn what_is_too_old_goes_with_the_next_log_entry_and_is_a_gap_for_who_has_not_rea
 }
 
 #[test]
-fn both_entries_of_a_connection_tell_its_facts_and_the_epoch_before_it() {
+fn connect_and_disconnect_entries_carry_the_facts_and_previous_epoch() {
     let mut world = World::new(100);
     world.now = 7000;
     world.operate(owner(1, 1), claim("car"));

@@ -101,7 +101,7 @@ fn filters() -> impl Strategy<Value = ClientFilter> {
 
 proptest! {
     #[test]
-    fn pages_hold_what_one_look_at_everything_holds(
+    fn pagination_matches_a_full_scan(
         clients in vec((any::<u8>(), any::<bool>()), 0..50),
         filter in filters(),
         limits in limits(),
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn who_is_there_all_the_time_is_on_exactly_one_page_whatever_comes_and_goes(
+    fn a_stable_client_appears_on_exactly_one_page_despite_churn(
         stay in vec(any::<u8>(), 0..40),
         changes in vec((any::<u8>(), any::<bool>()), 0..80),
         limits in limits(),
@@ -153,7 +153,7 @@ proptest! {
 }
 
 #[test]
-fn every_filter_holds_and_all_that_is_known_is_told() {
+fn pages_apply_every_filter_and_return_all_details() {
     let mut world = World::new(0);
     world.now = 1000;
     let by = |node, username: &str, id: &str| {
@@ -197,7 +197,7 @@ fn every_filter_holds_and_all_that_is_known_is_told() {
 }
 
 #[test]
-fn a_search_that_finds_nothing_stops_after_so_many_looks_and_goes_on_there() {
+fn an_empty_search_stops_at_the_scan_limit_and_resumes_there() {
     let mut world = World::new(0);
     for number in 0..10 {
         world.operate(owner(1, 1), claim(&format!("c{number}")));
@@ -212,7 +212,7 @@ fn a_search_that_finds_nothing_stops_after_so_many_looks_and_goes_on_there() {
 }
 
 #[test]
-fn a_place_may_stand_for_all_that_begins_with_it() {
+fn a_cursor_can_skip_all_ids_with_its_prefix() {
     let mut world = World::new(0);
     for id in ["a", "b", "b1", "b2", "c"] {
         world.operate(owner(1, 1), claim(id));

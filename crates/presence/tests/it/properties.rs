@@ -345,7 +345,7 @@ fn compare_feeds(world: &World, naive: &Naive, limits: PartitionLimits) {
 
 /// A snapshot carries everything: what is restored from it goes on exactly like the original, from any point.
 #[test]
-fn a_restored_state_goes_on_like_the_original() {
+fn a_restored_state_behaves_like_the_original() {
     let strategy = (sketches(), any::<sample::Index>(), limits());
     let mut runner = TestRunner::new(config());
     let result = runner.run(&strategy, |(sketches, cut, limits)| {

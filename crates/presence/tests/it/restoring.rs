@@ -48,7 +48,7 @@ fn restored(old: World) -> World {
 }
 
 #[test]
-fn nobody_is_online_and_all_are_known() {
+fn restored_clients_are_known_and_offline() {
     let mut new = restored(old());
     assert!(!new.state.is_unused());
     assert_eq!((new.state.online_count(), new.state.feed().len()), (0, 0));
@@ -67,7 +67,7 @@ fn nobody_is_online_and_all_are_known() {
 }
 
 #[test]
-fn epochs_go_on_above_all_that_were_told() {
+fn epochs_after_a_restore_exceed_all_earlier_ones() {
     let mut new = restored(old());
     let Outcome::Claimed { epoch, displaced } = new.operate(owner(1, 1), claim("online")) else { panic!() };
     assert_eq!((epoch.0, displaced), (3 + RESTORED_EPOCHS_SKIPPED + 1, None));
@@ -78,7 +78,7 @@ fn epochs_go_on_above_all_that_were_told() {
 }
 
 #[test]
-fn the_present_watch_begins_anew_where_epochs_were_left_out() {
+fn the_invariant_checkpoint_resets_after_an_epoch_jump() {
     let mut new = World::new(10);
     let mut watch = InvariantCheckpoint::new(&new.state);
     let (last, clients) = old().state.into_restored();

@@ -17,7 +17,7 @@ fn session(world: &mut World, node: u64, id: &str) -> u64 {
 }
 
 #[test]
-fn a_session_outlives_its_node_and_the_keeping_time_until_it_expires() {
+fn a_session_outlives_its_node_and_record_retention_until_it_expires() {
     let mut world = World::new(100);
     assert_eq!(["b", "a"].map(|id| session(&mut world, 1, id)), [1, 2]);
     world.housekeep(MaintenanceStep::Fence { node: NodeId(1), up_to: Incarnation(1) });
@@ -30,7 +30,7 @@ fn a_session_outlives_its_node_and_the_keeping_time_until_it_expires() {
 }
 
 #[test]
-fn a_session_out_of_a_backup_goes_on_under_epoch_0() {
+fn a_restored_session_continues_under_epoch_0() {
     let (mut old, mut new) = (World::new(100), World::new(100));
     assert_eq!(session(&mut old, 1, "a"), 1);
     let (last_epoch, clients) = old.state.into_restored();
@@ -40,7 +40,7 @@ fn a_session_out_of_a_backup_goes_on_under_epoch_0() {
 }
 
 #[test]
-fn what_format_6_says_is_read_and_written_as_ever() {
+fn format_6_session_encoding_is_stable() {
     let displaced = Some(ReplacedClaim { owner: owner(2, 5), epoch: Epoch(8) });
     let outcome = Outcome::SessionClaimed { epoch: Epoch(300), displaced, session: Epoch(7) };
     assert_eq!((claim("a").format_version(), outcome.format_version()), (6, 6));

@@ -79,7 +79,7 @@ fn release(id: &str, epoch: u64, reason: DisconnectReason) -> Operation {
 }
 
 #[test]
-fn every_operation_of_format_1_is_read_and_written_as_ever() {
+fn format_1_operation_encoding_is_stable() {
     let mut operations = vec![
         claim("v31", Protocol::V31, None),
         claim("v311", Protocol::V311, Some(bare_will())),
@@ -98,7 +98,7 @@ fn every_operation_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn every_step_of_housekeeping_of_format_1_is_read_and_written_as_ever() {
+fn format_1_housekeeping_encoding_is_stable() {
     let steps = vec![
         MaintenanceStep::Fence { node: NodeId(300), up_to: Incarnation(7) },
         MaintenanceStep::FireWills { limit: 512 },
@@ -170,7 +170,7 @@ fn entries() -> Vec<(&'static str, FeedEntry)> {
 }
 
 #[test]
-fn every_entry_of_the_feed_of_format_1_is_read_and_written_as_ever() {
+fn format_1_feed_entry_encoding_is_stable() {
     let entries = entries();
     let old: Vec<_> = entries.iter().map(|(what, entry)| (*what, FeedEntryV1::from(entry))).collect();
     hold("feed-entry", &old);
@@ -180,7 +180,7 @@ fn every_entry_of_the_feed_of_format_1_is_read_and_written_as_ever() {
 }
 
 #[test]
-fn every_entry_of_the_feed_of_format_2_is_read_and_written_as_ever() {
+fn format_2_feed_entry_encoding_is_stable() {
     let mut entries = entries();
     // The first connection of a client that is on record.
     let mut first = entries[0].1.clone();
@@ -295,7 +295,7 @@ fn log() -> Vec<(&'static str, PartitionCommand)> {
 }
 
 #[test]
-fn a_log_of_format_1_is_applied_as_ever_and_makes_the_snapshot_of_format_2() {
+fn replaying_a_format_1_log_gives_the_format_2_snapshot() {
     let log = log();
     hold("log", &log);
     let state = after_the_log();
@@ -305,7 +305,7 @@ fn a_log_of_format_1_is_applied_as_ever_and_makes_the_snapshot_of_format_2() {
 
 /// The state of version 2 has what that of version 1 has, and beside it what version 1 did not keep.
 #[test]
-fn the_snapshot_of_format_1_that_this_log_made_is_read_as_ever() {
+fn the_format_1_snapshot_is_still_readable() {
     let name = "the state after the log, from index 10 on".to_owned();
     let bytes = stored_in(1, "snapshot", &[(name, Vec::new())]).remove(0);
     let old: PartitionStateV1 = decode(&bytes);
@@ -373,14 +373,14 @@ fn every_part_holds_something(state: &PartitionState) {
 }
 
 #[test]
-fn what_format_2_says_of_keep_alives_is_read_and_written_as_ever() {
+fn format_2_keep_alive_encoding_is_stable() {
     let change = Operation::ChangeKeepAlive { client_id: client("ü/+#"), epoch: Epoch(300), keep_alive_s: 1200 };
     hold_in(2, "operation-keep-alive", &[("operation: a claim has another keep-alive", change)]);
     hold_in(2, "outcome-changed", &[("outcome: it has another keep-alive", Outcome::Changed)]);
 }
 
 #[test]
-fn what_format_3_says_is_read_and_written_as_ever() {
+fn format_3_encoding_is_stable() {
     let claim = Box::new(details("ü/+#", Protocol::V5, Some(full_will(QoS::AtLeastOnce, 5))));
     let change =
         Operation::ChangeSessionExpiry { client_id: client("ü/+#"), epoch: Epoch(300), session_expiry_s: 3600 };

@@ -16,7 +16,7 @@ const SEPARATOR: &str = "----";
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the switch of whoever runs the tests")]
-fn every_transcript_tells_what_happens() {
+fn every_transcript_matches_the_state_machine() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts");
     let mut files: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();

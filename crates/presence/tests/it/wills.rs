@@ -5,7 +5,7 @@ use rollcall_presence::{ClaimDetails, MaintenanceStep, Operation, PendingWill};
 use rollcall_types::{ClusterTime, DisconnectReason};
 
 #[test]
-fn the_will_of_a_connection_is_owed_until_it_fires_and_none_after_a_clean_end() {
+fn a_will_is_pending_until_it_fires_or_the_client_disconnects_cleanly() {
     let mut world = World::new(100);
     assert_eq!(world.state.will_of("c"), None);
     let claim = |with| Operation::Claim(Box::new(ClaimDetails { will: with, session_expiry_s: 600, ..details("c") }));

@@ -81,7 +81,7 @@ fn kinds() -> Vec<Kind> {
 }
 
 #[test]
-fn frames_of_version_1_are_read_and_written_as_ever() {
+fn version_1_frame_encoding_is_stable() {
     let frame = |body| FrameBatch { version: 1, frames: vec![Frame { call: 300, body: Some(body) }] };
     let names = kinds().into_iter().map(|kind| (format!("a call: {kind:?}"), kind)).collect::<Vec<_>>();
     let calls = |numbers: std::ops::RangeInclusive<u32>| -> Vec<_> {
@@ -136,7 +136,7 @@ fn frames_of_version_1_are_read_and_written_as_ever() {
 }
 
 #[test]
-fn relayed_calls_and_their_answers_of_version_1_are_as_ever() {
+fn version_1_relay_encoding_is_stable() {
     let envelope = |kind: Kind, node| {
         let relayed = RelayedCall { node, kind: Kind::Stream.number(), lane: u32::MAX };
         let payload = blob("a batch of a stream");
@@ -162,7 +162,7 @@ fn relayed_calls_and_their_answers_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn the_first_words_on_a_connection_of_version_1_are_as_ever() {
+fn version_1_handshake_encoding_is_stable() {
     let claim = Claim {
         cluster_name: "main".to_owned(),
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
@@ -203,7 +203,7 @@ fn the_first_words_on_a_connection_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn snapshots_on_their_way_of_version_1_are_as_ever() {
+fn version_1_snapshot_transfer_encoding_is_stable() {
     let head = SnapshotHead { version: 1, group: 70_000, head: blob("head"), data_bytes: 1 << 33 };
     hold(
         "snapshot-chunk",
@@ -222,7 +222,7 @@ fn snapshots_on_their_way_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn heartbeats_of_version_1_are_as_ever() {
+fn version_1_heartbeat_encoding_is_stable() {
     let request =
         HeartbeatRequest { node: 300, incarnation: 7, sequence: 70_000, saved_term: 12, ..HeartbeatRequest::default() };
     hold("heartbeat-request", &[("a node renews its lease", request)]);
@@ -239,7 +239,7 @@ fn heartbeats_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn heartbeats_with_the_quota_are_as_ever() {
+fn heartbeat_quota_encoding_is_stable() {
     let quota = |in_use, demand| Some(QuotaUse { in_use, demand });
     let request = |quota| HeartbeatRequest {
         node: 300,
@@ -266,7 +266,7 @@ fn heartbeats_with_the_quota_are_as_ever() {
 }
 
 #[test]
-fn heartbeats_with_the_other_rates_are_as_ever() {
+fn heartbeat_rate_encoding_is_stable() {
     let said = |in_use, demand| QuotaUse { in_use, demand };
     let rates = vec![said(300, 70_000), said(0, 0), said(1, 0), said(0, 2)];
     let request = HeartbeatRequest { node: 300, sequence: 70_000, rates, ..HeartbeatRequest::default() };
@@ -281,7 +281,7 @@ fn heartbeats_with_the_other_rates_are_as_ever() {
 }
 
 #[test]
-fn heartbeats_with_parts_of_levels_are_as_ever() {
+fn heartbeat_level_grant_encoding_is_stable() {
     let said = |at_most, held, asked| LevelUse { at_most, held, asked };
     let level_uses = vec![said(70_000, 300, 2), said(0, 0, 0)];
     let request = HeartbeatRequest { node: 300, sequence: 70_000, level_uses, ..HeartbeatRequest::default() };
@@ -294,13 +294,13 @@ fn heartbeats_with_parts_of_levels_are_as_ever() {
 }
 
 #[test]
-fn heartbeats_with_what_the_node_reads_are_as_ever() {
+fn heartbeat_readable_format_encoding_is_stable() {
     let request = HeartbeatRequest { node: 300, sequence: 70_000, reads: 3, ..HeartbeatRequest::default() };
     hold("heartbeat-request-reads", &[("a node that reads format version 3", request)]);
 }
 
 #[test]
-fn proposals_of_version_1_are_as_ever() {
+fn version_1_proposal_encoding_is_stable() {
     hold("propose-request", &[("a proposal forwarded", ProposeRequest { hops: 1, command: blob("command") })]);
     let reply = |answer| ProposeReply { answer: Some(answer) };
     hold(
@@ -314,7 +314,7 @@ fn proposals_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn read_points_of_version_1_are_as_ever() {
+fn version_1_read_point_encoding_is_stable() {
     let asks = vec![
         ReadPointAsk { group: 300, saved_term: 12, voter: true },
         ReadPointAsk { group: 0, saved_term: 0, voter: false },
@@ -335,7 +335,7 @@ fn read_points_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn feeds_and_deliveries_of_version_1_are_as_ever() {
+fn version_1_feed_and_delivery_encoding_is_stable() {
     let request = ReadFeedRequest { from_now: false, index: 70_000, ordinal: 2, limit: 1000, wait_ms: 500, format: 0 };
     let now = ReadFeedRequest { from_now: true, ..ReadFeedRequest::default() };
     hold("read-feed-request", &[("from a cursor", request), ("from the end", now)]);
@@ -350,7 +350,7 @@ fn feeds_and_deliveries_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn streams_of_version_1_are_as_ever() {
+fn version_1_stream_encoding_is_stable() {
     let items = vec![blob("one"), blob("two")];
     let batch = StreamBatch { stream: u64::MAX, first: 300, items, settled: 0, after: None, waited_ms: Vec::new() };
     hold("stream-batch", &[("two items", batch.clone())]);
@@ -394,7 +394,7 @@ fn a_route_for_qos_0_only_adds_one_field() {
 }
 
 #[test]
-fn routes_of_version_1_are_as_ever() {
+fn version_1_route_encoding_is_stable() {
     let item = |item| StreamItem { item: Some(item), ..StreamItem::default() };
     let route = |filter: &str, count| Route { filter: filter.to_owned(), count, away: false, qos_0_only: 0 };
     let change = RouteChange { incarnation: 300, sequence: 70_000, route: Some(route("$share/g/a/+", 3)) };
@@ -416,7 +416,7 @@ fn routes_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn status_questions_of_version_1_are_as_ever() {
+fn version_1_status_query_encoding_is_stable() {
     let client_ids = vec!["a".to_owned(), "ü/+#".to_owned()];
     hold("status-request", &[("two clients", StatusRequest { client_ids })]);
     let known = |known| StatusOf { known: Some(known) };
@@ -430,7 +430,7 @@ fn status_questions_of_version_1_are_as_ever() {
 }
 
 #[test]
-fn what_a_later_version_adds_is_passed_over() {
+fn fields_from_a_later_version_are_ignored() {
     // Field 15, of bytes, is none of a request's: a new meaning is a new field.
     let mut bytes = Request { kind: 5, ..Request::default() }.encode_to_vec();
     bytes.extend([15 << 3 | 2, 1, 7]);

@@ -161,7 +161,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
     /// The invariant `quota_is_never_exceeded`.
     #[test]
-    fn what_all_nodes_use_is_never_more_than_the_limit(steps in vec(step(), 1..200)) {
+    fn total_usage_never_exceeds_the_limit(steps in vec(step(), 1..200)) {
         let mut world = World::new(4);
         for step in steps {
             world.step(step);
@@ -224,7 +224,7 @@ fn idle_nodes_keep_little_more_than_their_minimum_while_a_node_needs_more() {
 
 /// A call may come over two ways.
 #[test]
-fn a_heartbeat_that_comes_twice_is_answered_alike() {
+fn a_duplicate_heartbeat_gets_the_same_grant() {
     let mut world = World::new(3);
     (0..3).for_each(|_| world.round());
     world.nodes[0].demand = 5_000;
@@ -237,7 +237,7 @@ fn a_heartbeat_that_comes_twice_is_answered_alike() {
 }
 
 #[test]
-fn what_a_silent_node_may_still_use_is_nobody_elses() {
+fn the_unexpired_grant_of_a_silent_node_is_not_reassigned() {
     let mut world = World::new(3);
     (0..3).for_each(|_| world.round());
     world.nodes[0].demand = 5_000;
@@ -256,7 +256,7 @@ fn what_a_silent_node_may_still_use_is_nobody_elses() {
 }
 
 #[test]
-fn a_node_that_comes_again_gets_its_floor_of_those_who_have_it_all() {
+fn a_returning_node_reclaims_its_minimum_grant() {
     let mut world = World::new(3);
     world.nodes[0].demand = 5_000;
     world.step(Step::Dies(2));
@@ -268,7 +268,7 @@ fn a_node_that_comes_again_gets_its_floor_of_those_who_have_it_all() {
 }
 
 #[test]
-fn a_new_leader_raises_nobody_before_it_knows_all() {
+fn a_new_leader_raises_no_grant_until_all_nodes_report() {
     let mut world = World::new(3);
     (0..3).for_each(|_| world.round());
     world.step(Step::NewLeader);

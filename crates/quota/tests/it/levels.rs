@@ -129,7 +129,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
     #[test]
-    fn there_are_never_more_than_the_limit_and_the_last_place_is_found(steps in vec(step(), 0..100), last in 0..3_usize) {
+    fn the_limit_is_reachable_and_never_exceeded(steps in vec(step(), 0..100), last in 0..3_usize) {
         let mut world = World::new(3);
         for step in steps {
             world.step(step);
@@ -146,7 +146,7 @@ proptest! {
 
     /// Whatever happened before: it comes to one node alone, or to each in turn, soon or late.
     #[test]
-    fn one_client_finds_the_last_place(
+    fn one_client_gets_the_last_slot(
         steps in vec(step(), 0..100),
         first in 0..3_usize,
         onward in 0..3_usize,
@@ -160,7 +160,7 @@ proptest! {
 }
 
 #[test]
-fn the_last_place_is_found_though_others_were_asked_lately() {
+fn the_last_slot_is_granted_despite_recent_demand_elsewhere() {
     let mut world = World::new(3);
     [Step::Come(0, 10), Step::Round, Step::Come(2, 1), Step::Leave(0, 10)]
         .into_iter()
@@ -173,14 +173,14 @@ fn the_last_place_is_found_though_others_were_asked_lately() {
 }
 
 #[test]
-fn a_client_that_goes_from_node_to_node_finds_the_last_place() {
+fn a_client_that_switches_nodes_gets_the_last_slot() {
     let mut world = World::new(3);
     world.leave_one_place();
     assert!(world.finds_a_place(1, 1, 4));
 }
 
 #[test]
-fn the_clients_of_a_dead_node_find_room_at_one_survivor() {
+fn one_survivor_gets_capacity_for_the_clients_of_a_dead_node() {
     let mut world = World::new(3);
     for place in 0..3 {
         assert_eq!(world.come(place, 33), 33);
@@ -197,7 +197,7 @@ fn the_clients_of_a_dead_node_find_room_at_one_survivor() {
 }
 
 #[test]
-fn a_place_that_was_asked_for_waits_for_whoever_comes_again() {
+fn a_requested_slot_is_reserved_for_the_retry() {
     let mut world = World::new(3);
     world.come(1, 33);
     for _ in 0..12 {

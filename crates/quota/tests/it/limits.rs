@@ -57,7 +57,7 @@ fn the_preset_derives_its_numbers_from_the_connections() {
 }
 
 #[test]
-fn what_is_set_beside_the_preset_counts_more() {
+fn explicit_limits_override_the_preset() {
     let limits = Limits { connects_per_second: 7, client_filters: 3, ..tdmq(1_000_000) }.effective();
     assert_eq!((limits.connects_per_second, limits.client_filters), (7, 3));
 }
@@ -70,7 +70,7 @@ fn a_preset_without_connections_is_refused() {
 }
 
 #[test]
-fn a_limit_says_in_a_sentence_what_is_wrong_with_it() {
+fn an_invalid_limit_has_a_descriptive_error() {
     let limits = Limits { payload_bytes_max: 2_000_000, ..Limits::default() };
     let sentence = limits.validate().unwrap_err().to_string();
     assert_eq!(sentence, "payload_bytes_max (2000000) must not exceed packet_bytes_max (1048576)");

@@ -14,13 +14,13 @@ proptest! {
     }
 
     #[test]
-    fn a_second_goes_no_further_above_its_rate_than_the_burst(limit in 1_u32..=100_000_000, percent in 0_u32..=1_000) {
+    fn usage_per_second_is_at_most_rate_plus_burst(limit in 1_u32..=100_000_000, percent in 0_u32..=1_000) {
         let allowed = (u64::from(limit) * u64::from(percent) / 100).max(1);
         prop_assert_eq!(u64::from(burst(limit, percent)), allowed);
     }
 
     #[test]
-    fn the_wait_named_is_enough_and_less_than_a_second_too_long(wait_ms in 0_u64..10_000_000) {
+    fn the_retry_delay_is_sufficient_and_accurate_to_a_second(wait_ms in 0_u64..10_000_000) {
         let named = u64::from(retry_after_s(wait_ms)) * 1_000;
         prop_assert!(named >= wait_ms && named < wait_ms.max(1) + 1_000);
     }

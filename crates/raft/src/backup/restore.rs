@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_state_comes_in_parts_of_a_bounded_size_and_nothing_is_lost_or_taken_twice() {
+    fn a_large_state_is_split_into_bounded_parts_without_loss_or_duplicates() {
         let old = keeping(20);
         let (_, parts, _) = partition_parts(BACKUP, &old.encode().unwrap()).unwrap();
         let parts: Vec<RestorePart> = parts.collect();
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn accounts_come_in_steps_of_a_bounded_size() {
+    fn users_are_restored_in_bounded_steps() {
         let users = (0..40).map(|number| User {
             username: format!("u{number:02}"),
             password_hash: "x".repeat(40_000),

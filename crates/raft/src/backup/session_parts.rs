@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_written_and_read_as_ever() {
+    fn session_backup_encoding_is_stable() {
         let written = backed_up(&two_sessions());
         assert_eq!(stored_in(6, "backup-sessions", &[("a part", written[0].clone())]), written);
         assert_eq!(decode_sessions_part(&written[0], AT), Ok(two_sessions()));

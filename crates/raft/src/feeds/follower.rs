@@ -263,7 +263,7 @@ mod tests {
     };
 
     #[test]
-    fn behind_a_gap_a_reader_goes_on_with_all_that_is_still_kept() {
+    fn after_a_gap_a_reader_resumes_at_the_oldest_retained_entry() {
         let limits = PartitionLimits { feed_entries_max: 10, feed_age_ms_max: u64::MAX };
         let mut state = PartitionState::new(PartitionId(0), limits);
         for number in 1..=30 {

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stands_before_the_window_is_notified_and_nobody_misses_an_entry() {
+    fn a_reader_behind_the_window_is_notified_and_no_entry_is_skipped() {
         let mut window = FeedWindow::default();
         assert_eq!(window.read_after(at(5, 0), 10), WindowRead::BeforeWindow, "nothing is known yet");
         window.advance_to(at(5, u32::MAX));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_gap_the_window_begins_anew() {
+    fn the_window_restarts_after_a_gap() {
         let mut window = FeedWindow::default();
         window.advance_to(at(5, 0));
         window.push(&[entry(at(6, 0))], 10);

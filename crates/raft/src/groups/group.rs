@@ -466,7 +466,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_waits_in_the_log_is_timed_from_when_it_was_first_seen() {
+    fn pending_log_entries_are_timed_from_first_observation() {
         let mut uncommitted = CommitWaitTimer::default();
         assert_eq!(uncommitted.observe(5, 5, BootTime(900)), 0);
         assert_eq!(uncommitted.observe(5, 7, BootTime(1000)), 0, "seen now");

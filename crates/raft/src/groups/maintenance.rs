@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_up_to_date_reads_the_end_of_every_client_of_a_dead_node_however_many_there_were() {
+    fn a_caught_up_reader_sees_every_disconnect_of_a_dead_node() {
         let limits = PartitionLimits { feed_entries_max: WANTED, feed_age_ms_max: u64::MAX };
         let mut state = PartitionState::new(PartitionId(0), limits);
         connect(&mut state, 1, 1000);

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_promise_is_counted_by_its_name_and_logged_without_what_clients_sent() {
+    fn an_invariant_violation_is_counted_by_name_and_logged_without_client_data() {
         let recorder = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
             let counted = |name: &str, times: u64| {

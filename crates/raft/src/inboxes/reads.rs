@@ -247,7 +247,7 @@ mod tests {
     use rollcall_types::PartitionId;
 
     #[test]
-    fn the_bytes_of_questions_and_replies_are_part_of_the_protocol() {
+    fn read_request_and_reply_encoding_is_stable() {
         let questions = (
             LeaderRequest::Read { at_least: LogIndex(7), asks: Vec::new() },
             LeaderRequest::Changed { after: LogIndex(8), long_poll: true },

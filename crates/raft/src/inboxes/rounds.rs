@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_round_waits_for_most_of_those_just_answered_but_not_for_long_nor_for_a_lone_one() {
+    async fn a_round_lingers_briefly_for_most_recent_writers_but_not_for_a_single_one() {
         let waited_ms = async |in_flight, took_ms, returning| {
             let all = &SendRounds::new();
             lane(all, 0, in_flight, took_ms).await;

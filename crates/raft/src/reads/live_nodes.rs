@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_called_online_before_the_first_report_or_before_the_fence_of_a_retired_node() {
+    fn no_client_is_reported_online_before_the_first_report_or_while_a_fence_is_pending() {
         let (living, terms) = (NodeLiveness::default(), LeaseTerms::new(5000).unwrap());
         let partition = crate::replica::partition::Partition::new(
             rollcall_types::PartitionId(0),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_a_silent_node_are_doubted_a_lease_and_a_second_after_it_was_heard() {
+    fn client_status_is_uncertain_after_a_lease_plus_one_second_of_node_silence() {
         let living = NodeLiveness::default();
         let terms = LeaseTerms::new(250).unwrap();
         let owner = |node| Owner { node: NodeId(node), incarnation: Incarnation(1) };

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answers_of_a_batch_stand_in_the_order_asked() {
+    fn batch_results_keep_request_order() {
         let partitions = [PartitionId(1), PartitionId(0), PartitionId(1), PartitionId(1)];
         let answers = || BTreeMap::from([(PartitionId(0), seen(7, &[10])), (PartitionId(1), seen(9, &[20, 21, 22]))]);
         let name = |node: NodeId| (node.0 != 21).then(|| NodeName(format!("n{}", node.0)));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_with_a_missing_answer_is_no_answer() {
+    fn a_batch_with_a_missing_result_fails() {
         let partitions = [PartitionId(0), PartitionId(1)];
         let name = |_| None;
         assert!(

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_who_waits_for_a_client_is_woken_and_nobody_else() {
+    fn only_the_waiters_for_the_changed_client_are_woken() {
         let clients = WatchedClients::default();
         let (mut first, mut second) = (register(&clients, &client("a")), register(&clients, &client("a")));
         let mut other = register(&clients, &client("b"));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_kept_as_long_as_somebody_waits_for_it() {
+    fn a_client_entry_is_kept_while_it_has_waiters() {
         let clients = WatchedClients::default();
         let first = register(&clients, &client("a"));
         let mut second = register(&clients, &client("a"));

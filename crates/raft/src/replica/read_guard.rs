@@ -70,7 +70,7 @@ mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     #[test]
-    fn a_second_look_at_the_same_state_is_refused_and_one_after_the_other_is_not() {
+    fn nested_read_guards_panic_in_debug_builds_and_sequential_ones_do_not() {
         let (one, other) = (RwLock::new(AppliedState::of(1, 0)), RwLock::new(AppliedState::of(2, 0)));
         for _ in 0..2 {
             let looks = (ReplicaReadGuard::acquire(&one), ReplicaReadGuard::acquire(&other));

@@ -59,7 +59,7 @@ mod tests {
     use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_waits_for_earlier_changes_and_not_for_later_ones() {
+    async fn a_query_waits_only_for_earlier_changes() {
         let turns = Arc::new(PendingChanges::default());
         let (earlier, other) = (turns.register(), turns.register());
         drop(other);

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_survives_the_wire() {
+    fn a_response_round_trips() {
         let answers: [RetainedProposeResult; 3] = [
             Ok(vec![RetainedOutcome::Stored, RetainedOutcome::Superseded]),
             Err(ProposeResult::Redirect(NodeId(7))),

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_waits_until_all_who_serve_have_reported_that_they_read_it() {
+    fn a_change_waits_until_all_serving_nodes_support_its_format() {
         let (first, second) = ((NodeId(1), Incarnation(4)), (NodeId(2), Incarnation(7)));
         let asked = |version, reads: &[(NodeId, (Incarnation, u8))]| {
             is_readable_by([first, second].into_iter(), version, &reads.iter().copied().collect())

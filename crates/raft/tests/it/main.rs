@@ -61,7 +61,7 @@ async fn a_claim_elsewhere_displaces_and_an_old_release_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_that_nobody_waits_for_is_released_by_itself() {
+async fn an_abandoned_claim_is_released_automatically() {
     let cluster = Cluster::start(3, 1, 3).await;
     cluster.serve();
     let presence = cluster.node(2).replication.presence();
@@ -199,7 +199,7 @@ async fn a_vote_is_granted_only_after_the_saved_term_was_raised() {
 /// What a node's own log has does not tell what it lacks: readiness, and with it a rolling upgrade, rests on what a leader
 /// says.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_was_away_knows_from_its_leader_how_much_it_lacks() {
+async fn a_returning_replica_learns_its_lag_from_the_leader() {
     let cluster = Cluster::start(3, 1, 3).await;
     let group = GroupId::partition(PartitionId(0));
     let node = cluster.node(2);

@@ -32,7 +32,7 @@ async fn propose(node: &TestNode, partition: PartitionId, part: RestorePart) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_cluster_was_another_goes_on_from() {
+async fn a_new_cluster_continues_from_a_restored_backup() {
     let old = Cluster::start(4, PARTITIONS, 3).await;
     old.serve();
     let texts: Vec<String> = (0..24).map(|n| format!("device-{n}")).collect();

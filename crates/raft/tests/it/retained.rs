@@ -46,7 +46,7 @@ pub(crate) fn pairs(expected: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_node_keeps_every_node_finds_whether_or_not_it_has_a_replica() {
+async fn a_retained_message_is_readable_on_nodes_with_and_without_a_replica() {
     let cluster = Cluster::start(4, 6, 3).await;
     cluster.serve();
     let topics: Vec<String> = (0..12).map(|n| format!("plant/{n}/state")).collect();
@@ -84,7 +84,7 @@ async fn what_one_node_keeps_every_node_finds_whether_or_not_it_has_a_replica() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kept_message_survives_any_node_and_without_a_quorum_nothing_is_said() {
+async fn a_retained_message_survives_a_node_loss_and_reads_need_a_quorum() {
     let cluster = Cluster::start(3, 2, 3).await;
     cluster.serve();
     for topic in ["a", "b", "c", "d"] {
@@ -123,7 +123,7 @@ async fn many_messages_come_in_bounded_pages_and_beyond_the_limit_they_are_refus
 
 /// Nobody is told when such a message is kept; the next question on the same node finds it all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_published_without_an_answer_is_found_by_the_next_question_on_the_node() {
+async fn an_unacknowledged_publish_is_visible_to_the_next_local_query() {
     let cluster = Cluster::start(3, 2, 3).await;
     cluster.serve();
     for node in [1, 2, 3] {
@@ -136,7 +136,7 @@ async fn what_was_published_without_an_answer_is_found_by_the_next_question_on_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_not_serve_keeps_nothing() {
+async fn a_node_that_is_not_serving_retains_no_message() {
     let cluster = Cluster::start(1, 2, 1).await;
     let retained = cluster.node(1).replication.retained();
     assert_eq!(retained.store_message(message("a", "x")).await, Err(RetainError::NotServing));

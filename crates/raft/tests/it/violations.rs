@@ -23,7 +23,7 @@ fn impossible() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_whose_state_breaks_a_promise_fails_by_name_and_is_counted() {
+async fn an_invariant_violation_fails_the_group_and_is_counted_by_name() {
     let counted = |times: u64| {
         let line = format!("rollcall_invariant_violations_total{{invariant=\"placement_names_members\"}} {times}");
         METRICS.render().lines().any(|found| found == line)

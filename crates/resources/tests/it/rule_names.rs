@@ -19,7 +19,7 @@ fn warnings(sql: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn where_reads_an_alias() {
+fn a_where_clause_can_use_an_alias() {
     for sql in [
         "SELECT payload.level AS fill FROM 't' WHERE fill < 10",
         "SELECT payload AS body FROM 't' WHERE body.level < 10",

@@ -45,7 +45,7 @@ fn matching_follows_the_specification_examples() {
 }
 
 #[test]
-fn a_wildcard_looks_at_what_it_can_match_and_not_at_all_topics() {
+fn a_wildcard_scans_only_candidate_topics() {
     let names: Vec<String> = (0..100)
         .flat_map(|site| (0..100).map(move |n| format!("plant/{site}/sensor/{n}")))
         .chain((0..100).map(|site| format!("plant/{site}/state")))
@@ -64,7 +64,7 @@ fn a_wildcard_looks_at_what_it_can_match_and_not_at_all_topics() {
 }
 
 #[test]
-fn a_page_says_which_messages_were_kept_a_moment_ago_unless_they_came_with_a_snapshot() {
+fn a_page_marks_recent_messages_unless_loaded_from_a_snapshot() {
     let mut state = keeping(&["a", "b"]);
     apply(&mut state, 5000, NO_LIMITS, batch(1, 1, 2, &[message("b", "new"), message("c", "new")]));
     let recent = |state: &RetainedState, now: u64| state.matching("#", None, ClusterTime(now), WIDE).recent;

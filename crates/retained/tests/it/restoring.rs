@@ -5,7 +5,7 @@ use rollcall_retained::{RestoredMessage, RetainedLimits, RetainedState};
 use rollcall_types::ClusterTime;
 
 #[test]
-fn messages_are_taken_over_with_what_is_left_of_their_time() {
+fn restored_messages_keep_their_remaining_expiry() {
     let mut old = RetainedState::default();
     let kept = [message("a/b", "x"), expiring("short", 10), expiring("long", 100)];
     apply(&mut old, 1_000, NO_LIMITS, batch(3, 2, 7, &kept));

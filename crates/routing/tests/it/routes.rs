@@ -132,7 +132,7 @@ proptest! {
 }
 
 #[test]
-fn who_has_not_told_its_routes_wants_everything_and_a_fenced_one_nothing() {
+fn a_node_with_unknown_routes_matches_everything_and_a_fenced_one_nothing() {
     let mut routes = PeerRoutes::new();
     routes.set_peers(&alive(3));
     assert_eq!(routes.matching_routes("x", QOS).nodes, BTreeSet::from([PEER]));
@@ -155,7 +155,7 @@ fn who_has_not_told_its_routes_wants_everything_and_a_fenced_one_nothing() {
 }
 
 #[test]
-fn only_the_coming_and_going_of_a_plain_filter_is_told_and_each_change_of_a_shared_one() {
+fn plain_filters_announce_add_and_remove_and_shared_filters_every_change() {
     let mut own = OwnRoutes::new();
     own.begin_empty(Incarnation(1));
     let told: Vec<Option<u32>> =
@@ -174,7 +174,7 @@ fn only_the_coming_and_going_of_a_plain_filter_is_told_and_each_change_of_a_shar
 proptest! {
     /// With members here and on peers, each node is chosen as often as it has members, and none is left out or doubled.
     #[test]
-    fn a_group_over_several_nodes_is_chosen_by_its_members(here in 0..4_u32, there in vec(0..4_u32, 1..5), rounds in 1..4_u32) {
+    fn node_selection_for_a_shared_group_is_weighted_by_members(here in 0..4_u32, there in vec(0..4_u32, 1..5), rounds in 1..4_u32) {
         const GROUP: &str = "$share/g/a/+";
         let nodes: Vec<NodeId> = (2..).take(there.len()).map(NodeId).collect();
         let mut routes = PeerRoutes::new();
@@ -214,7 +214,7 @@ proptest! {
 }
 
 #[test]
-fn whether_all_members_are_away_is_told_and_matters_while_others_are_left() {
+fn nodes_with_only_offline_members_are_announced_and_chosen_last() {
     const GROUP: &str = "$share/g/a";
     let mut own = OwnRoutes::new();
     own.begin_empty(Incarnation(1));

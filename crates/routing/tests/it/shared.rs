@@ -30,14 +30,14 @@ proptest! {
     }
 
     #[test]
-    fn the_hash_decides_alone(members in members(), client_hash: u64, random: u64) {
+    fn hash_selection_depends_only_on_the_hash(members in members(), client_hash: u64, random: u64) {
         let group = group(&members);
         let choose = |random| group.choose(Choice::HashOfClient, SelectionInput { random, client_hash }, &BTreeSet::new());
         prop_assert_eq!(choose(random), choose(!random));
     }
 
     #[test]
-    fn chance_reaches_every_member_and_none_else(members in members()) {
+    fn random_selection_reaches_all_members_and_only_members(members in members()) {
         let group = group(&members);
         let reached: BTreeSet<u8> = (0..group.weight())
             .filter_map(|random| group.choose(Choice::Random, SelectionInput { random, client_hash: 0 }, &BTreeSet::new()))
@@ -59,7 +59,7 @@ proptest! {
 }
 
 #[test]
-fn by_the_hash_all_choose_alike_whatever_they_call_the_members() {
+fn hash_selection_is_independent_of_local_member_ids() {
     let (here, there) =
         (group(&BTreeMap::from([(1, 2), (2, 1), (3, 3)])), group(&BTreeMap::from([(0, 3), (7, 1), (8, 2)])));
     let others = |member: &u8| match *member {

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_change_has_to_be_right_every_time() {
+    fn an_unchanged_status_must_always_be_correct() {
         let mut verdict = StatusChecker::new(map(&[("a", Some("n1"))]), map(&[("a", Some("n1"))]));
         assert_eq!(verdict.check_response("n2", "a", &online("n1")), Ok(true));
         assert_eq!(verdict.check_response("n2", "a", &ReportedStatus::Unknown("503".to_owned())), Ok(false));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_may_take_its_time_but_is_never_taken_back() {
+    fn a_status_change_may_lag_but_never_reverts() {
         let mut verdict = StatusChecker::new(map(&[("a", Some("n3"))]), map(&[("a", None)]));
         assert_eq!(verdict.check_response("n1", "a", &online("n3")), Ok(false));
         assert!(verdict.check_response("n1", "a", &online("n2")).is_err());
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_nobody_has_heard_of_is_offline() {
+    fn an_unknown_client_is_offline() {
         let mut verdict = StatusChecker::new(BTreeMap::new(), BTreeMap::new());
         assert_eq!(verdict.check_response("n1", "x", &ReportedStatus::Offline), Ok(true));
         assert!(verdict.check_response("n1", "x", &online("n1")).is_err());

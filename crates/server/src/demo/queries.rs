@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_exact_bytes_are_an_answer() {
+    async fn a_status_response_must_match_the_exact_bytes() {
         assert_eq!(
             seen("HTTP/1.1 200 OK\r\nRollcall-Node: n2\r\nContent-Length: 15\r\n\r\n{\"online\":true}").await,
             ReportedStatus::Online { node: "n2".to_owned() }

@@ -44,7 +44,7 @@ fn bench_status_measures_any_url_and_reports_json() {
 }
 
 #[test]
-fn bench_connect_with_nobody_there_ends_with_1() {
+fn bench_connect_exits_with_1_without_a_broker() {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let measured = run(&["bench", "connect", "--target", &nobody.to_string(), "--count", "3", "--json"]);
     assert_eq!(measured.status.code(), Some(1));

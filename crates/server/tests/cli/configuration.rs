@@ -4,7 +4,7 @@ use super::{complaint, out, rollcall, run};
 use std::{fs, io::Read, process::Stdio};
 
 #[test]
-fn a_configuration_is_checked_with_all_that_is_wrong() {
+fn config_check_lists_all_errors() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.toml");
     let path = file.to_str().unwrap();
@@ -48,7 +48,7 @@ fn a_configuration_is_checked_with_all_that_is_wrong() {
 }
 
 #[test]
-fn what_a_server_would_refuse_in_other_files_is_found_by_the_check() {
+fn config_check_validates_referenced_files() {
     let folder = tempfile::tempdir().unwrap();
     let of = |name: &str| folder.path().join(name).display().to_string();
     let (file, empty) = (of("a.toml"), of("empty.pem"));
@@ -73,7 +73,7 @@ fn what_a_server_would_refuse_in_other_files_is_found_by_the_check() {
 }
 
 #[test]
-fn a_configuration_is_read_however_it_was_saved() {
+fn a_configuration_is_read_in_any_supported_text_encoding() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.toml");
     let text = "\u{feff}[node]\r\ndata_dir = \"größe\"\r\n";
@@ -114,7 +114,7 @@ fn the_effective_configuration_is_shown_with_its_origins_and_without_secrets() {
 }
 
 #[test]
-fn a_reader_that_goes_away_ends_the_program_without_a_panic() {
+fn a_closed_output_pipe_exits_without_a_panic() {
     let mut child = rollcall(&["config", "show"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());
     let mut said = String::new();

@@ -100,7 +100,7 @@ fn wait_until_ended(pids: &[u32]) {
 }
 
 #[test]
-fn the_demo_shows_what_it_promises_although_its_favourite_port_is_taken() {
+fn the_demo_succeeds_when_its_preferred_port_is_in_use() {
     // Whoever else has it, nobody can use it now.
     let _taken = TcpListener::bind("127.0.0.1:8080");
     let mut demo = Demo::start(&["--once"]);

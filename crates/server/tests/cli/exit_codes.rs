@@ -8,7 +8,7 @@ use super::{
 use std::{fs::File, net::TcpListener, process::Stdio, thread};
 
 #[test]
-fn wrong_usage_ends_with_2() {
+fn a_usage_error_exits_with_2() {
     for arguments in [
         &[][..],
         &["nonsense"],
@@ -168,7 +168,7 @@ const IN_VAIN: &[&str] = &[
 ];
 
 #[test]
-fn every_verb_that_fails_ends_with_1_and_says_why() {
+fn every_failing_command_exits_with_1_and_prints_the_reason() {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let in_vain = |verb: &Verb| {
         let verb = verb.join(" ");

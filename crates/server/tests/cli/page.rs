@@ -98,7 +98,7 @@ fn an_option_is_listed_once_whether_the_help_is_short_or_long() {
 }
 
 #[test]
-fn the_page_about_the_program_shows_the_help_of_every_verb() {
+fn the_page_about_the_program_shows_the_help_of_every_command() {
     let commands: Vec<Command> = verbs().iter().map(|verb| Command::parse(verb, &help(verb))).collect();
     let text = render(&commands);
     let page = fs::read_to_string(PAGE).unwrap();

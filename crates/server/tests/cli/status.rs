@@ -14,7 +14,7 @@ use std::{
 };
 
 #[test]
-fn status_prints_a_table_in_the_order_asked_and_ends_with_0() {
+fn status_prints_a_table_in_argument_order_and_exits_with_0() {
     let url = gateway();
     let asked =
         run(&["status", "on1", "off", "on/2", "slow", "--url", &url, "--user", "user0", "--password", "secret0"]);
@@ -30,7 +30,7 @@ fn status_prints_a_table_in_the_order_asked_and_ends_with_0() {
 }
 
 #[test]
-fn status_says_who_has_no_answer_and_ends_with_1() {
+fn status_names_failed_lookups_and_exits_with_1() {
     let url = gateway();
     let account = ["--url", &url, "--user", "user0", "--password", "secret0"];
     let asked = run(&[&["status", "on1", "never", "--json", "--retries", "1"][..], &account].concat());
@@ -74,7 +74,7 @@ fn ids() -> impl Iterator<Item = String> + Send + 'static {
 }
 
 #[test]
-fn many_ids_are_asked_about_together_and_answered_in_their_order() {
+fn many_ids_are_batched_and_printed_in_order() {
     for knows_batches in [true, false] {
         let (url, calls) = counting(knows_batches);
         let asked = ask(&url, ids(), &[]);
@@ -91,7 +91,7 @@ fn many_ids_are_asked_about_together_and_answered_in_their_order() {
 }
 
 #[test]
-fn one_without_an_answer_keeps_no_other_from_it() {
+fn one_failed_lookup_does_not_fail_the_others() {
     let (url, _) = counting(true);
     let ids = ids().take(50).chain(["never".to_owned()]);
     let asked = ask(&url, ids, &["--json", "--retries", "0"]);
@@ -104,7 +104,7 @@ fn one_without_an_answer_keeps_no_other_from_it() {
 }
 
 #[test]
-fn an_id_too_long_for_a_path_is_asked_about_all_the_same() {
+fn an_id_too_long_for_a_path_is_still_queried() {
     let id = format!("on/{}", "\u{1f600}".repeat(16_000));
     let (url, _) = counting(true);
     let asked = ask(&url, std::iter::once(id.clone()), &["--json"]);

@@ -44,7 +44,7 @@ fn add(verb: Verb, verbs: &mut Vec<Verb>) {
 }
 
 #[test]
-fn completions_know_every_verb() {
+fn completions_include_every_command() {
     let leaves = leaves();
     for shell in ["bash", "zsh", "fish"] {
         let script = out(&run(&["completions", shell]));

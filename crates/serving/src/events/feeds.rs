@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_never_keeps_up_is_waited_for_half_of_the_time_in_the_long_run() {
+    fn a_persistently_slow_subscriber_delays_events_half_of_the_time() {
         let start = Instant::now();
         let mut now = start;
         let mut patience = StallBudget::new(now);

@@ -116,14 +116,14 @@ mod tests {
     }
 
     #[test]
-    fn a_will_waits_until_what_follows_it_is_known() {
+    fn a_will_waits_until_the_following_entry_is_known() {
         let read = vec![("a", Transition::Connected), ("b", will(QoS::AtLeastOnce, 0))];
         assert_eq!(portion(read.clone(), 2), (vec![1], 1));
         assert_eq!(portion(read, END), (vec![1, 2], END));
     }
 
     #[test]
-    fn a_portion_is_bounded_by_count_and_by_bytes_and_holds_at_least_one() {
+    fn a_batch_is_bounded_by_count_and_bytes_and_is_never_empty() {
         let (taken, through) = portion(vec![("a", Transition::Connected); BATCH_ENTRIES_MAX + 1], END);
         assert_eq!((taken.len(), taken.last()), (BATCH_ENTRIES_MAX, Some(&through)));
         assert_eq!(portion(vec![("a", will(QoS::ExactlyOnce, BATCH_BYTES_MAX)); 2], END), (vec![1], 1));

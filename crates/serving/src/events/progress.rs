@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_node_delivers_from_its_place_on_is_delivered_here_up_to_it() {
+    fn the_old_node_delivers_events_up_to_the_start_position_of_the_new_node() {
         let (old, new) = (EventDeliveryProgress::default(), EventDeliveryProgress::default());
         for marks in [&old, &new] {
             marks.record_reached(P, at(5));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_happens_nobody_waits_for_an_event() {
+    fn an_idle_partition_causes_no_wait() {
         let marks = EventDeliveryProgress::default();
         assert!(!is_delivered(&marks, at(0)), "nothing is known yet");
         marks.record_reached(P, at(5));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_is_woken() {
+    async fn delivery_progress_wakes_waiters() {
         let marks = EventDeliveryProgress::default();
         let until = [(P, at(1))];
         let wait = EventProgress::wait_delivered(&marks, &until);

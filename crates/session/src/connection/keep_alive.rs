@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_keep_alive_counts_from_the_last_heard() {
+    fn a_longer_keep_alive_counts_from_the_last_packet() {
         let mut keep_alive = KeepAlive::new(30, BootTime(1000));
         keep_alive.change(60, BootTime(20_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(91_000)));

@@ -90,7 +90,7 @@ mod tests {
     use rollcall_types::{MessageProperties, QoS};
 
     #[test]
-    fn a_message_counts_once_and_each_delivery_a_little_until_the_last_is_gone() {
+    fn memory_is_charged_once_per_message_plus_overhead_per_delivery() {
         let memory = Arc::new(QueueMemory::default());
         let properties = MessageProperties::default();
         let message =

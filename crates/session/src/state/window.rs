@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identifier_that_is_under_way_is_passed_over_turn_after_turn() {
+    fn an_in_flight_packet_id_is_skipped_on_every_wraparound() {
         let mut window = Window::default();
         let stuck = window.send_new(delivery(QoS::AtLeastOnce));
         let also_stuck = window.send_new(delivery(QoS::AtLeastOnce));

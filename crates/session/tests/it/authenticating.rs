@@ -52,7 +52,7 @@ fn refused(effects: &[Effect]) -> DisconnectPacket {
 }
 
 #[test]
-fn an_exchange_goes_on_until_it_is_decided_and_only_then_the_claim_begins() {
+fn the_claim_starts_only_after_the_auth_exchange_completes() {
     let mut machine = begun();
     for round in 0..16 {
         assert_eq!(answer(&mut machine, AuthStepResult::Continue(vec![round])), sent(AuthPurpose::Continue, &[round]));
@@ -72,7 +72,7 @@ fn an_exchange_goes_on_until_it_is_decided_and_only_then_the_claim_begins() {
 }
 
 #[test]
-fn before_connack_nothing_but_an_answer_in_turn_is_taken() {
+fn only_the_expected_auth_response_is_accepted_before_connack() {
     let error = DisconnectPacket::ConnAck(Protocol::V5, ReasonCode::ProtocolError);
     let out_of_turn = packet(&mut begun(), auth(AuthPurpose::Continue, METHOD));
     assert_eq!(refused(&out_of_turn), error);
@@ -94,7 +94,7 @@ fn before_connack_nothing_but_an_answer_in_turn_is_taken() {
 }
 
 #[test]
-fn an_exchange_has_the_time_of_its_connect() {
+fn an_auth_exchange_shares_the_connect_timeout() {
     let mut machine = begun();
     answer(&mut machine, AuthStepResult::Continue(vec![]));
     assert_eq!(machine.next_deadline(), Some(at(10_000)));

@@ -79,7 +79,7 @@ fn mqtt_5_learns_its_assigned_id_and_the_values_in_force() {
 }
 
 #[test]
-fn without_a_longest_session_expiry_clients_have_what_they_ask_for() {
+fn the_requested_session_expiry_is_granted_without_a_maximum() {
     let in_force = |protocol, clean_start, session_expiry_s| {
         let limits = Limits { session_expiry_max_s: 0, ..Limits::default() };
         ask_with(limits, Connect { clean_start, session_expiry_s, ..connect(protocol) }).unwrap().session_expiry_s
@@ -106,7 +106,7 @@ fn the_keep_alive_of_mqtt_3_is_left_alone_since_it_cannot_learn_of_another() {
 }
 
 #[test]
-fn messages_under_way_to_a_client_are_bounded_by_what_it_takes_and_by_what_is_set() {
+fn the_in_flight_window_is_limited_by_client_and_configuration() {
     let in_force = |client_inflight, protocol, receive_maximum| {
         let limits = Limits { client_inflight: NonZeroU16::new(client_inflight), ..Limits::default() };
         let request = ask_with(limits, Connect { receive_maximum, ..connect(protocol) }).unwrap();
@@ -156,7 +156,7 @@ fn long_client_ids_are_taken_by_every_version() {
 }
 
 #[test]
-fn what_is_not_acceptable_in_connect_is_refused_with_its_code() {
+fn an_invalid_connect_is_rejected_with_its_code() {
     let refused = |code| DisconnectPacket::ConnAck(Protocol::V5, code);
     let base = || connect(Protocol::V5);
     let named = |topic: &str| Some(will(topic));
@@ -225,7 +225,7 @@ fn the_first_packet_must_be_connect() {
 }
 
 #[test]
-fn a_refused_connect_is_told_in_the_code_of_its_version() {
+fn a_rejected_connect_gets_the_code_for_its_version() {
     let told = |protocol, refusal| {
         let mut connection = fresh(Limits::default());
         connection.handle(Event::Packet(Packet::Connect(Box::new(connect(protocol)))), at(0));

@@ -144,7 +144,7 @@ fn large_payload(protocol: Protocol) -> Vec<Effect> {
 }
 
 #[test]
-fn b_056_every_ending_of_an_open_connection_has_its_reason_farewell_and_will() {
+fn b_056_every_close_has_the_right_reason_disconnect_packet_and_will() {
     for (name, drive, reason, code, owes_will) in OPEN_ENDINGS {
         for protocol in crate::steps::EVERY_PROTOCOL {
             let got = ended(&drive(protocol));
@@ -181,7 +181,7 @@ fn b_056_an_ended_connection_does_nothing_more() {
 }
 
 #[test]
-fn b_123_a_connection_without_connect_ends_at_its_deadline_without_a_word() {
+fn b_123_a_connection_without_connect_closes_silently_at_its_deadline() {
     let mut connection = fresh(Limits { connect_timeout_ms: 500, ..Limits::default() });
     assert_eq!(connection.next_deadline(), Some(at(500)));
     assert_eq!(connection.handle(Event::Tick, at(499)), vec![]);
@@ -189,7 +189,7 @@ fn b_123_a_connection_without_connect_ends_at_its_deadline_without_a_word() {
 }
 
 #[test]
-fn before_connack_faults_are_told_by_connack_and_orders_other_than_a_drain_by_the_close() {
+fn before_connack_errors_send_connack_and_close_requests_except_drain_are_silent() {
     let farewell = |event: Event| {
         let mut connection = fresh(Limits::default());
         connection.handle(Event::Packet(Packet::Connect(Box::new(connect(Protocol::V5)))), at(0));
@@ -225,7 +225,7 @@ fn a_session_that_ends_with_its_connection_cannot_be_prolonged_by_disconnect() {
 }
 
 #[test]
-fn an_answer_that_the_client_cannot_take_ends_its_connection() {
+fn a_response_too_large_for_the_client_closes_the_connection() {
     // It may not be sent (MQTT-3.1.2-24), and the client would wait for it for ever.
     let ending = ended(&open(Protocol::V5).handle(Event::ResponseTooLarge, at(1)));
     assert_eq!(ending.disconnect_packet, DisconnectPacket::Disconnect(ReasonCode::PacketTooLarge));

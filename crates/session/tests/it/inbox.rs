@@ -44,7 +44,7 @@ fn commit(machine: &mut Machine) -> InboxProgressReport {
 }
 
 #[test]
-fn what_an_earlier_connection_left_comes_in_order_under_the_same_identifiers() {
+fn unacknowledged_messages_are_resent_in_order_with_the_same_packet_ids() {
     let items = vec![item(65_533, QoS::AtLeastOnce), (65_534, None), item(65_536, QoS::ExactlyOnce)];
     assert_eq!(sent(&mut attached(65_533, 65_535, items)), ["65534 again", "PUBREL 65535", "2"]);
 }
@@ -86,7 +86,7 @@ fn a_pubrec_for_a_message_that_is_not_read_again_yet_gets_no_pubrel() {
 }
 
 #[test]
-fn no_more_is_sent_beyond_the_last_report_than_a_successor_would_repeat() {
+fn sends_past_the_last_progress_report_stay_within_the_resend_window() {
     let mut machine = attached(0, 0, [0, 1, 2, 3, 4, 5].map(|number| item(number, QoS::AtLeastOnce)).into());
     assert_eq!(sent(&mut machine), ["1", "2", "3", "4"]);
     packet(&mut machine, Packet::PubAck(id(3)));
@@ -99,7 +99,7 @@ fn no_more_is_sent_beyond_the_last_report_than_a_successor_would_repeat() {
 }
 
 #[test]
-fn a_wide_hole_in_the_numbers_is_reported_and_passed() {
+fn a_wide_sequence_gap_is_reported_and_skipped() {
     let mut machine = attached(0, 0, vec![item(100, QoS::AtLeastOnce)]);
     assert_eq!(commit(&mut machine).below, 100);
     assert_eq!(sent(&mut machine), ["101"]);

@@ -17,7 +17,7 @@ fn b_007_a_silent_client_ends_at_one_and_a_half_times_its_keep_alive() {
 }
 
 #[test]
-fn b_120_any_packet_of_the_client_counts_and_what_it_is_sent_does_not() {
+fn b_120_only_inbound_packets_reset_the_keep_alive() {
     let mut connection = open_with(Limits::default(), Connect { keep_alive_s: 5, ..connect(Protocol::V311) });
     let effects = connection.handle(Event::Packet(Packet::PingReq), at(7000));
     assert_eq!(effects, vec![Effect::Send(Outgoing::PingResp)]);
@@ -29,7 +29,7 @@ fn b_120_any_packet_of_the_client_counts_and_what_it_is_sent_does_not() {
 }
 
 #[test]
-fn a_packet_that_is_still_on_its_way_is_a_sign_of_life() {
+fn a_partially_received_packet_resets_the_keep_alive() {
     let mut connection = open_with(Limits::default(), Connect { keep_alive_s: 5, ..connect(Protocol::V5) });
     assert_eq!(connection.handle(Event::TickDuringPacket(at(6000)), at(7500)), vec![]);
     assert_eq!(connection.next_deadline(), Some(at(13_500)), "from its last bytes");
@@ -67,7 +67,7 @@ fn the_time_a_claim_takes_does_not_count_against_the_client() {
 }
 
 #[test]
-fn another_keep_alive_is_in_force_at_once_and_ends_nobody_by_itself() {
+fn a_keep_alive_change_applies_immediately_without_causing_a_timeout() {
     for protocol in crate::steps::EVERY_PROTOCOL {
         let mut connection = open_with(Limits::default(), Connect { keep_alive_s: 30, ..connect(protocol) });
         assert_eq!(connection.next_deadline(), Some(at(45_000)));

@@ -36,7 +36,7 @@ fn qos_1_is_acknowledged_after_its_verdict() {
 }
 
 #[test]
-fn qos_2_is_handed_on_once_however_often_it_is_repeated() {
+fn a_repeated_qos_2_publish_is_dispatched_once() {
     // MQTT-4.3.3-10
     for protocol in EVERY_PROTOCOL {
         let mut connection = open(protocol);
@@ -52,7 +52,7 @@ fn qos_2_is_handed_on_once_however_often_it_is_repeated() {
 }
 
 #[test]
-fn a_second_repeat_that_is_not_marked_as_one_ends_the_connection() {
+fn a_second_retransmission_without_dup_closes_the_connection() {
     // MQTT-3.3.1-1
     for protocol in EVERY_PROTOCOL {
         let again = |connection: &mut Machine, dup| {
@@ -80,7 +80,7 @@ fn a_second_repeat_that_is_not_marked_as_one_ends_the_connection() {
 }
 
 #[test]
-fn mqtt_5_is_told_that_nobody_subscribes() {
+fn mqtt_5_reports_no_matching_subscribers() {
     let nobody = PublishOutcome::Accepted { matched: false };
     for protocol in EVERY_PROTOCOL {
         let code = if protocol == Protocol::V5 { ReasonCode::NoMatchingSubscribers } else { ReasonCode::Success };
@@ -97,7 +97,7 @@ fn mqtt_5_is_told_that_nobody_subscribes() {
 }
 
 #[test]
-fn a_pubrel_nobody_awaits_is_answered_and_does_no_harm() {
+fn an_unexpected_pubrel_is_answered_and_harmless() {
     for protocol in EVERY_PROTOCOL {
         let mut connection = open(protocol);
         let unknown = Effect::Send(Outgoing::PubComp(id(5), ReasonCode::PacketIdentifierNotFound));
@@ -116,7 +116,7 @@ fn acknowledgements_of_messages_never_sent_do_no_harm() {
 }
 
 #[test]
-fn a_refused_publish_is_told_by_mqtt_5_and_acknowledged_by_mqtt_3() {
+fn a_rejected_publish_is_reported_in_mqtt_5_and_acknowledged_in_mqtt_3() {
     for (protocol, given, code) in [
         (Protocol::V5, PublishOutcome::NotAuthorized, ReasonCode::NotAuthorized),
         (Protocol::V5, PublishOutcome::OverQuota { retry_after_ms: 1 }, ReasonCode::QuotaExceeded),
@@ -137,7 +137,7 @@ fn a_refused_publish_is_told_by_mqtt_5_and_acknowledged_by_mqtt_3() {
 }
 
 #[test]
-fn what_mqtt_3_cannot_be_told_ends_its_connection_and_is_taken_anew_on_the_next() {
+fn a_failed_mqtt_3_publish_closes_the_connection_and_can_be_retried() {
     for exactly_once in [false, true] {
         let qos = if exactly_once { QoS::ExactlyOnce } else { QoS::AtLeastOnce };
         let mut connection = open(Protocol::V311);
@@ -153,7 +153,7 @@ fn what_mqtt_3_cannot_be_told_ends_its_connection_and_is_taken_anew_on_the_next(
 }
 
 #[test]
-fn more_under_way_than_receive_maximum_ends_with_0x93() {
+fn exceeding_receive_maximum_disconnects_with_0x93() {
     // MQTT-3.3.4-7, MQTT-3.3.4-9
     let limits = || Limits { receive_maximum: 2, ..Limits::default() };
     let mut connection = open_with(limits(), connect(Protocol::V5));
@@ -201,7 +201,7 @@ fn a_publish_refused_for_a_limit_names_it() {
 }
 
 #[test]
-fn a_released_message_makes_room_below_receive_maximum() {
+fn pubrel_frees_a_receive_maximum_slot() {
     let limits = Limits { receive_maximum: 1, ..Limits::default() };
     let mut connection = open_with(limits, connect(Protocol::V5));
     for number in 1..=100 {

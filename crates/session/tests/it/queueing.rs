@@ -27,7 +27,7 @@ fn topics(session: &mut Session, ms: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_full_queue_drops_qos_0_first_and_then_refuses_what_is_new() {
+fn a_full_queue_drops_qos_0_first_and_then_rejects_new_messages() {
     let limits = QueueLimits { messages: 3, bytes: 1_000_000 };
     let mut session = attached(10);
     let mut offer = |topic: &str, qos| session.offer(delivery(topic, qos), limits, at(0));
@@ -42,7 +42,7 @@ fn a_full_queue_drops_qos_0_first_and_then_refuses_what_is_new() {
 }
 
 #[test]
-fn what_waits_presses_from_half_of_a_limit_on_and_only_while_the_client_is_there() {
+fn a_half_full_queue_causes_backpressure_only_while_connected() {
     let limits = QueueLimits { messages: 10, bytes: 1_000_000 };
     let mut session = attached(100);
     let mut pressures = vec![];
@@ -83,7 +83,7 @@ fn bytes_are_bounded_and_a_large_message_alone_still_passes() {
 }
 
 #[test]
-fn no_more_is_under_way_than_the_clients_receive_maximum() {
+fn in_flight_messages_never_exceed_receive_maximum() {
     // MQTT-3.3.4-9
     let mut session = attached(2);
     for topic in ["1", "2", "3", "4"] {
@@ -114,7 +114,7 @@ fn messages_that_begin_to_wait_for_acknowledgements_are_noticed_once() {
 }
 
 #[test]
-fn messages_expire_in_the_queue_and_carry_what_is_left() {
+fn queued_messages_expire_and_carry_their_remaining_expiry() {
     // MQTT-3.3.2-5, MQTT-3.3.2-6
     let expiring = |topic: &str, seconds| {
         let mut message = message(topic, QoS::AtLeastOnce);
@@ -131,7 +131,7 @@ fn messages_expire_in_the_queue_and_carry_what_is_left() {
 }
 
 #[test]
-fn qos_0_is_not_kept_for_a_client_that_is_away() {
+fn qos_0_is_not_queued_for_an_offline_client() {
     let mut session = attached(10);
     session.offer(delivery("0", QoS::AtMostOnce), ROOM, at(0));
     session.offer(delivery("1", QoS::AtLeastOnce), ROOM, at(0));
@@ -159,7 +159,7 @@ fn topics_get_aliases_up_to_the_clients_maximum_and_the_topic_goes_along_once() 
 }
 
 #[test]
-fn an_alias_whose_first_packet_was_too_large_is_told_again() {
+fn an_alias_is_sent_again_if_its_first_packet_was_too_large() {
     let mut session = Session::default();
     session.attach(AttachParams { topic_alias_maximum: 1, ..terms(10) });
     for _ in 0..2 {
@@ -171,7 +171,7 @@ fn an_alias_whose_first_packet_was_too_large_is_told_again() {
 }
 
 #[test]
-fn what_a_shared_subscription_brought_is_given_back_when_the_session_ends_unacknowledged() {
+fn unacknowledged_shared_messages_are_returned_when_the_session_ends() {
     let mut session = attached(1);
     for (topic, group) in [("under way", Some("$share/g/#")), ("own", None), ("waits", Some("$share/g/#"))] {
         let shared = Delivery { group: group.map(Into::into), ..delivery(topic, QoS::AtLeastOnce) };
@@ -186,7 +186,7 @@ fn what_a_shared_subscription_brought_is_given_back_when_the_session_ends_unackn
 
 /// MQTT-4.8.2-5: the client may have it already.
 #[test]
-fn what_was_begun_at_qos_2_is_given_to_no_other_member() {
+fn a_started_qos_2_delivery_is_not_reassigned() {
     let mut session = attached(1);
     for topic in ["begun", "waits"] {
         let group = Some("$share/g/#".into());
@@ -198,7 +198,7 @@ fn what_was_begun_at_qos_2_is_given_to_no_other_member() {
 }
 
 #[test]
-fn what_was_collected_elsewhere_comes_behind_and_qos_2_is_not_doubled() {
+fn messages_from_another_node_are_appended_without_qos_2_duplicates() {
     let offer = |session: &mut Session, topic: &str, qos| session.offer(delivery(topic, qos), ROOM, at(0));
     let (mut session, mut collected) = (attached(10), Session::default());
     for topic in ["a", "twice"] {
@@ -215,7 +215,7 @@ fn what_was_collected_elsewhere_comes_behind_and_qos_2_is_not_doubled() {
 }
 
 #[test]
-fn a_message_that_only_says_the_same_is_another_one() {
+fn messages_with_equal_content_are_not_deduplicated() {
     let known = |id| Delivery { id, ..delivery("a", QoS::ExactlyOnce) };
     let (mut session, mut collected) = (attached(10), Session::default());
     for id in [1, 2] {
@@ -229,7 +229,7 @@ fn a_message_that_only_says_the_same_is_another_one() {
 }
 
 #[test]
-fn a_session_that_goes_on_elsewhere_gives_back_only_what_did_not_go_with_it() {
+fn a_migrated_session_returns_only_untransferred_messages() {
     let mut session = Session::default();
     for (topic, group) in [("went", Some("$share/g/#")), ("own", None), ("late", Some("$share/g/#"))] {
         let shared = Delivery { group: group.map(Into::into), ..delivery(topic, QoS::AtLeastOnce) };

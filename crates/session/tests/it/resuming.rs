@@ -22,7 +22,7 @@ fn all_sent(session: &mut Session) -> Vec<(String, bool)> {
 }
 
 #[test]
-fn what_was_under_way_is_sent_again_in_order_with_dup_and_before_anything_new() {
+fn in_flight_messages_are_resent_first_in_order_with_dup() {
     // MQTT-4.4.0-1, MQTT-4.6.0-1
     let mut machine = open(Protocol::V5);
     machine.session.attach(terms(3));
@@ -40,7 +40,7 @@ fn what_was_under_way_is_sent_again_in_order_with_dup_and_before_anything_new() 
 }
 
 #[test]
-fn a_smaller_receive_maximum_holds_for_what_is_sent_again_too() {
+fn a_smaller_receive_maximum_also_limits_resends() {
     let mut session = Session::default();
     session.attach(terms(3));
     for topic in ["1", "2", "3"] {
@@ -52,7 +52,7 @@ fn a_smaller_receive_maximum_holds_for_what_is_sent_again_too() {
 }
 
 #[test]
-fn a_qos_2_message_of_the_client_is_not_handed_on_again_after_a_reconnect() {
+fn an_inbound_qos_2_message_is_not_dispatched_again_after_reconnect() {
     let mut first = open(Protocol::V311);
     let twice = || Packet::Publish(publish("a", QoS::ExactlyOnce, Some(5)));
     packet(&mut first, twice());
@@ -67,7 +67,7 @@ fn a_qos_2_message_of_the_client_is_not_handed_on_again_after_a_reconnect() {
 }
 
 #[test]
-fn a_verdict_that_comes_after_the_connection_answers_the_next_one() {
+fn a_publish_result_after_disconnect_is_sent_on_the_next_connection() {
     let mut first = open(Protocol::V5);
     let twice = || Packet::Publish(publish("a", QoS::ExactlyOnce, Some(5)));
     packet(&mut first, twice());
@@ -82,7 +82,7 @@ fn a_verdict_that_comes_after_the_connection_answers_the_next_one() {
 }
 
 #[test]
-fn a_message_whose_verdict_is_not_in_does_not_move_as_received() {
+fn a_publish_with_a_pending_result_is_not_migrated_as_received() {
     let mut machine = open(Protocol::V5);
     for (number, outcome) in [(5, None), (6, Some(PublishOutcome::Accepted { matched: true }))] {
         packet(&mut machine, Packet::Publish(publish("a", QoS::ExactlyOnce, Some(number))));

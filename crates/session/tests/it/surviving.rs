@@ -91,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn a_qos_2_message_is_handed_on_once_between_its_releases(steps in vec((1..3u16, any::<bool>()), 0..60)) {
+    fn a_qos_2_message_is_dispatched_once_between_pubrels(steps in vec((1..3u16, any::<bool>()), 0..60)) {
         let mut connection = crate::steps::open(Protocol::V311);
         let mut held = std::collections::BTreeSet::new();
         for (number, release) in steps {

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn only_durable_entries_leave_and_only_beyond_the_bound() {
+    fn only_durable_entries_are_evicted_and_only_over_the_limit() {
         let mut cache = cache(1..9);
         assert_eq!(cache.indexes().len(), 8);
         cache.mark_durable(3);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_replaces_truncated_entries_is_not_durable() {
+    fn entries_that_replace_truncated_ones_are_not_yet_durable() {
         let mut cache = cache(1..5);
         cache.mark_durable(5);
         cache.truncate(3);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_starts_where_asked() {
+    fn a_read_starts_at_the_requested_index() {
         let cache = cache(3..6);
         assert_eq!(cache.read(4..9, None).count(), 2);
         assert_eq!(cache.read(0..5, None).count(), 2);

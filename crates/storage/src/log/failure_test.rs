@@ -75,7 +75,7 @@ async fn a_failed_sync_is_final_even_if_the_next_one_would_succeed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_who_waits_for_a_failed_sync_hears_of_it() {
+async fn a_failed_sync_is_reported_to_every_waiter() {
     let place = tempfile::tempdir().unwrap();
     let (entered, at_sync) = mpsc::channel();
     let (release, released) = mpsc::channel::<()>();

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_statement_is_read_back() {
+    fn the_newest_witness_record_is_read_back() {
         let place = tempfile::tempdir().unwrap();
         let path = witness_path(place.path());
         assert!(Witness::open(&path, DIRECTORY).unwrap().is_none());
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synced_statement_survives_whatever_happens_to_the_slot_under_way() {
+    fn a_synced_witness_record_survives_a_torn_write_to_the_other_slot() {
         let place = tempfile::tempdir().unwrap();
         let path = witness_path(place.path());
         let mut witness = Witness::create(&path, DIRECTORY).unwrap();
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_has_room_for_every_group_a_store_takes() {
+    fn a_witness_slot_fits_the_maximum_number_of_groups() {
         let revisions = (0..crate::GROUPS_MAX as u32).map(|group| (GroupId(u32::MAX - group), u64::MAX)).collect();
         encode(&WitnessRecord { sequence: u64::MAX, revisions }, DIRECTORY).unwrap();
     }

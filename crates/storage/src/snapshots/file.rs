@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_noticed() {
+    fn every_bit_flip_and_truncation_is_detected() {
         let file = file();
         let (decoded, begin) = decode(GroupId(1), &file).unwrap();
         assert_eq!((decoded, &file[begin..]), (meta(), b"content".as_slice()));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn names_sort_as_positions_do() {
+    fn snapshot_file_names_sort_by_log_position() {
         let name = |term, index| file_name(Some(LogId::new(CommittedLeaderId::new(term), index)));
         assert!(name(9, 99) < name(1, 100));
         assert!(is_snapshot_file_name(&name(9, 99)));

@@ -183,7 +183,7 @@ impl Scene {
 }
 
 #[test]
-fn unharmed_copies_answer_right() {
+fn undamaged_copies_return_correct_data() {
     for killed in [true, false] {
         let scene = scene(killed);
         let place = fast_directory();
@@ -194,7 +194,7 @@ fn unharmed_copies_answer_right() {
 }
 
 #[test]
-fn every_byte_of_the_last_record_is_guarded_after_a_kill() {
+fn last_record_corruption_never_returns_wrong_data_after_a_kill() {
     let scene = scene(true);
     let last_record = scene.changed("db/db");
     assert!(last_record.end - last_record.start < 4_096, "{last_record:?}");
@@ -204,7 +204,7 @@ fn every_byte_of_the_last_record_is_guarded_after_a_kill() {
 }
 
 #[test]
-fn every_byte_of_the_last_record_is_guarded_after_a_clean_stop() {
+fn last_record_corruption_never_returns_wrong_data_after_a_clean_stop() {
     let scene = scene(false);
     let last_record = scene.changed("db/db");
     assert!(last_record.end - last_record.start < 4_096, "{last_record:?}");
@@ -214,7 +214,7 @@ fn every_byte_of_the_last_record_is_guarded_after_a_clean_stop() {
 }
 
 #[test]
-fn the_rest_of_the_database_is_guarded() {
+fn database_corruption_never_returns_wrong_data() {
     let scene = scene(true);
     let last_record = scene.changed("db/db");
     let (refused, right) = scene.sweep(Path::new("db/db"), (0..last_record.start).step_by(5));
@@ -224,7 +224,7 @@ fn the_rest_of_the_database_is_guarded() {
 
 /// Many segments, most of them rewritten: where sled skips what it cannot read, old versions of records may come back.
 #[test]
-fn a_database_of_many_segments_is_guarded() {
+fn multi_segment_corruption_never_returns_wrong_data() {
     let place = fast_directory();
     let live = place.path().join("live");
     let kept = runtime().block_on(async {
@@ -281,7 +281,7 @@ fn a_database_of_many_segments_is_guarded() {
 }
 
 #[test]
-fn every_byte_of_the_small_files_is_guarded() {
+fn small_file_corruption_never_returns_wrong_data() {
     let scene = scene(false);
     let snapshot = fs::read_dir(scene.after.join("snapshots/group-1")).unwrap().next().unwrap().unwrap().file_name();
     let snapshot = format!("snapshots/group-1/{}", snapshot.to_str().unwrap());
@@ -302,7 +302,7 @@ fn every_byte_of_the_small_files_is_guarded() {
 }
 
 #[test]
-fn the_witness_is_guarded_and_one_of_its_slots_suffices() {
+fn witness_corruption_never_returns_wrong_data_and_one_slot_suffices() {
     let scene = scene(true);
     let flips = (0..100).chain(4_096..4_196).map(|at| Harm::Flip(at, 1 << (at % 8)));
     for harm in flips {

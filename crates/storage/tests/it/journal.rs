@@ -18,7 +18,7 @@ fn journal_bytes(path: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn there_is_no_journal_before_an_inbox_group_and_a_small_one_then() {
+async fn a_small_journal_is_created_with_the_first_inbox_group() {
     let place = fast_directory();
     let store = open(place.path());
     append(&mut store.group(GroupId(1)).unwrap().0, entries(1, 0..3)).await.unwrap();

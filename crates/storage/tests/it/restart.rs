@@ -72,7 +72,7 @@ async fn entries_are_readable_before_they_are_durable_and_wherever_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_bounded_read_returns_a_bounded_piece_and_never_nothing() {
+async fn a_bounded_read_respects_its_limit_and_is_never_empty() {
     let place = tempfile::tempdir().unwrap();
     for config in [StoreConfig::default(), without_cache()] {
         let store = open_with(place.path(), config);
@@ -134,7 +134,7 @@ async fn one_commit_serves_many_appends_of_many_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn purging_goes_on_beside_appending_and_frees_the_database() {
+async fn purging_runs_concurrently_with_appends_and_frees_space() {
     let place = tempfile::tempdir().unwrap();
     let store = open_with(place.path(), without_cache());
     let (mut log, snapshots) = store.group(GROUP).unwrap();
@@ -188,7 +188,7 @@ async fn an_idle_store_deletes_what_was_purged_and_keeps_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_committed_position_nobody_waits_for_reaches_the_disk_by_itself() {
+async fn the_committed_position_is_flushed_without_a_waiter() {
     let place = tempfile::tempdir().unwrap();
     let store = open(place.path());
     let (mut log, _) = store.group(GROUP).unwrap();

@@ -30,7 +30,7 @@ fn refused(status: u16, code: &str) -> (u16, String) {
 }
 
 #[test]
-fn users_are_made_read_changed_and_deleted_and_no_hash_comes_out() {
+fn user_crud_never_exposes_a_hash() {
     let (_running, mut connection) = running_as(Role::Admin);
     let made = call(&mut connection, "PUT", "users/gr%C3%B6%C3%9Fe%20x", r#"{"role":"viewer","password":"secret"}"#);
     assert_eq!((made.status(), read(&made)), (201, json!({"username": "größe x", "role": "viewer", "scram": false})));
@@ -65,7 +65,7 @@ fn users_are_made_read_changed_and_deleted_and_no_hash_comes_out() {
 }
 
 #[test]
-fn a_password_brings_keys_for_scram_where_they_are_made_and_one_without_takes_them_away() {
+fn a_password_change_derives_scram_keys_if_enabled_and_otherwise_removes_them() {
     let (_running, mut connection) = running_as(Role::Admin);
     for (path, body, status, scram) in [
         ("users/dev", r#"{"password":"keyed one"}"#, 201, true),
@@ -125,7 +125,7 @@ fn bodies_that_cannot_be_used_are_refused_with_a_code() {
 }
 
 #[test]
-fn policies_stand_in_order_and_conditions_hold() {
+fn policies_keep_their_order_and_preconditions_are_enforced() {
     let (_running, mut connection) = running_as(Role::Admin);
     let allow = r#"{"effect":"allow","actions":["pub","sub"],"resources":["home/${ClientId}/#"],"ip":"10.0.0.0/8"}"#;
     let made = with(&mut connection, "If-None-Match: *", "PUT", "policies/home", allow);
@@ -157,7 +157,7 @@ fn policies_stand_in_order_and_conditions_hold() {
 }
 
 #[test]
-fn a_question_is_explained() {
+fn an_authorization_decision_is_explained() {
     let (_running, mut connection) = running_as(Role::Admin);
     let question = r#"{"action":"pub","topic":"t","client_id":"c","username":"u","retain":true}"#;
     let explained = call(&mut connection, "POST", "policies/explain", question);
@@ -202,7 +202,7 @@ fn block_rules_and_tokens_expire() {
 }
 
 #[test]
-fn each_role_does_what_it_may() {
+fn role_permissions_are_enforced() {
     let (running, mut connection) = running_as(Role::Admin);
     let set = |role| *running.world.role.lock().unwrap() = role;
     let rule = r#"{"kind":"username","include":"x"}"#;

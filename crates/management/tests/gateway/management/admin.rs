@@ -3,7 +3,7 @@
 use crate::fakes::{GOOD, start};
 
 #[test]
-fn healthz_says_that_the_process_works_whatever_readiness_says() {
+fn healthz_succeeds_regardless_of_readiness() {
     let running = start();
     running.world.readiness.lock().unwrap().not_ready = vec!["no quorum".into()];
     let answer = running.connect_admin().ask("GET", "/healthz", "");
@@ -11,7 +11,7 @@ fn healthz_says_that_the_process_works_whatever_readiness_says() {
 }
 
 #[test]
-fn readyz_gives_the_reasons_when_it_is_not() {
+fn readyz_lists_the_reasons_when_not_ready() {
     let running = start();
     let mut connection = running.connect_admin();
     let ready = connection.ask("GET", "/readyz", "");
@@ -49,7 +49,7 @@ fn metrics_are_prometheus_text_and_count_the_queries() {
 }
 
 #[test]
-fn the_admin_listener_has_nothing_else() {
+fn the_admin_listener_serves_no_other_paths() {
     let running = start();
     let mut connection = running.connect_admin();
     for path in [

@@ -85,7 +85,7 @@ fn admin() -> Running {
 }
 
 #[test]
-fn an_admin_gets_the_file_and_nobody_else_does() {
+fn only_an_admin_can_download_a_backup() {
     let running = admin();
     *running.world.backups.pieces.lock().unwrap() =
         VecDeque::from([Ok(Bytes::from_static(b"one")), Ok(Bytes::from_static(b"two"))]);
@@ -108,7 +108,7 @@ fn an_admin_gets_the_file_and_nobody_else_does() {
 }
 
 #[test]
-fn a_file_that_breaks_off_ends_the_connection_without_an_end() {
+fn an_interrupted_backup_aborts_the_response() {
     let running = admin();
     *running.world.backups.pieces.lock().unwrap() =
         VecDeque::from([Ok(Bytes::from_static(b"one")), Err(StreamTruncated)]);
@@ -120,7 +120,7 @@ fn a_file_that_breaks_off_ends_the_connection_without_an_end() {
 }
 
 #[test]
-fn who_gets_no_file_hears_why() {
+fn a_failed_backup_request_returns_the_reason() {
     let running = admin();
     for (refusal, status, code) in [
         (BackupError::Busy, 409, "busy"),
@@ -134,7 +134,7 @@ fn who_gets_no_file_hears_why() {
 }
 
 #[test]
-fn a_file_is_handed_on_as_it_comes() {
+fn a_restore_upload_is_streamed() {
     let running = admin();
     let mut connection = running.connect_admin();
     let file = "x".repeat(200_000);
@@ -159,7 +159,7 @@ fn a_file_is_handed_on_as_it_comes() {
 }
 
 #[test]
-fn a_file_that_is_not_taken_over_is_read_to_its_end_and_its_sender_hears_why() {
+fn a_rejected_restore_reads_the_whole_body_and_returns_the_reason() {
     let running = admin();
     for (refusal, status, code) in [
         (RestoreError::Busy, 409, "busy"),

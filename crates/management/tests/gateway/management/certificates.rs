@@ -33,7 +33,7 @@ fn device(of: &CertifiedIssuer<'static, KeyPair>, name: &str) -> String {
 }
 
 #[test]
-fn authorities_and_certificates_are_registered_change_their_state_and_go() {
+fn authorities_and_certificates_are_registered_updated_and_deleted() {
     let (_running, mut connection) = running_as(Role::Admin);
     let works = authority("works");
     let (first, second) = (device(&works, "device-1"), device(&works, "device-2"));
@@ -94,7 +94,7 @@ fn authorities_and_certificates_are_registered_change_their_state_and_go() {
 }
 
 #[test]
-fn whoever_registers_an_authority_may_prove_that_its_key_is_at_hand() {
+fn authority_registration_accepts_proof_of_key_possession() {
     let (_running, mut connection) = running_as(Role::Admin);
     let (works, stranger) = (authority("works"), authority("stranger"));
     let (_, cluster) = call(&mut connection, "GET", "cluster", &Value::Null);
@@ -112,7 +112,7 @@ fn whoever_registers_an_authority_may_prove_that_its_key_is_at_hand() {
 }
 
 #[test]
-fn what_is_no_certificate_or_nobodys_is_refused() {
+fn invalid_certificates_and_unknown_issuers_are_rejected() {
     let (running, mut connection) = running_as(Role::Admin);
     let works = authority("works");
     call(&mut connection, "POST", "certificate-authorities", &json!({"certificate": works.pem()}));

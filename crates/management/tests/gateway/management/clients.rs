@@ -21,7 +21,7 @@ fn kicks(running: &Running) -> Vec<(String, bool)> {
 }
 
 #[test]
-fn the_cluster_is_told_with_its_leader_and_its_members() {
+fn the_cluster_response_has_the_leader_and_members() {
     let (_running, mut connection) = running_as(Role::Viewer);
     let cluster = parsed(&connection.ask("GET", "/api/v1/cluster", GOOD).body);
     assert_eq!(cluster["members"][0]["name"], "n4");
@@ -61,7 +61,7 @@ fn a_viewer_lists_clients_as_the_data_plane_does_without_a_charge() {
 }
 
 #[test]
-fn one_client_is_told_whole_and_one_never_seen_is_not_there() {
+fn a_known_client_is_returned_in_full_and_an_unknown_one_is_not_found() {
     let (running, mut connection) = running_as(Role::Viewer);
     running.world.known_clients.lock().unwrap().insert("a/b".into(), known("a/b"));
     let client = parsed(&connection.ask("GET", "/api/v1/clients/a%2Fb", GOOD).body);
@@ -75,7 +75,7 @@ fn one_client_is_told_whole_and_one_never_seen_is_not_there() {
 }
 
 #[test]
-fn an_operator_kicks_and_it_is_on_record_before_it_is_done() {
+fn a_kick_is_audited_before_it_is_executed() {
     let (running, mut connection) = running_as(Role::Operator);
     assert_eq!(connection.ask("DELETE", "/api/v1/clients/a%2Fb", GOOD).status(), 204);
     assert_eq!(connection.ask("DELETE", "/api/v1/clients/c?delete_session=true", GOOD).status(), 204);
@@ -104,7 +104,7 @@ fn an_operator_kicks_and_it_is_on_record_before_it_is_done() {
 }
 
 #[test]
-fn subscriptions_are_listed_made_and_taken_with_their_options() {
+fn subscriptions_are_listed_added_and_removed_with_their_options() {
     let (running, mut connection) = running_as(Role::Operator);
     let list = parsed(&connection.ask("GET", "/api/v1/clients/c/subscriptions", GOOD).body);
     let held = json!({"filter": "$share/g/a/#", "qos": 2, "no_local": false, "retain_as_published": true, "subscription_id": 7});
@@ -163,7 +163,7 @@ fn subscriptions_are_listed_made_and_taken_with_their_options() {
 }
 
 #[test]
-fn a_will_is_told_with_its_message_and_when_it_is_due() {
+fn a_will_is_returned_with_its_message_and_due_time() {
     let (running, mut connection) = running_as(Role::Viewer);
     let message = Message {
         topic: "w".into(),

@@ -3,7 +3,7 @@
 use crate::fakes::{GOOD, start};
 
 #[test]
-fn the_page_is_at_the_root_with_headers_that_make_a_browser_careful() {
+fn the_console_is_served_at_the_root_with_security_headers() {
     let running = start();
     let page = running.connect_admin().ask("GET", "/", "");
     assert_eq!(page.status(), 200);
@@ -19,7 +19,7 @@ fn the_page_is_at_the_root_with_headers_that_make_a_browser_careful() {
 }
 
 #[test]
-fn every_file_that_the_page_names_is_there_with_its_type() {
+fn every_referenced_asset_is_served_with_its_content_type() {
     let running = start();
     let mut connection = running.connect_admin();
     let page = connection.ask("GET", "/", "").body;
@@ -38,7 +38,7 @@ fn every_file_that_the_page_names_is_there_with_its_type() {
 }
 
 #[test]
-fn who_has_a_file_already_is_told_so_by_its_tag() {
+fn a_matching_etag_returns_not_modified() {
     let running = start();
     let mut connection = running.connect_admin();
     let first = connection.ask("GET", "/console/main.js", "");
@@ -53,7 +53,7 @@ fn who_has_a_file_already_is_told_so_by_its_tag() {
 }
 
 #[test]
-fn it_is_read_and_nothing_else() {
+fn console_files_are_read_only() {
     let running = start();
     let mut connection = running.connect_admin();
     let whole = connection.ask("GET", "/", "").body.len().to_string();

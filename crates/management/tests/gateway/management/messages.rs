@@ -23,7 +23,7 @@ fn message(topic: &str, payload: &[u8]) -> Message {
 }
 
 #[test]
-fn topics_are_told_with_their_nodes_page_by_page() {
+fn topics_are_listed_with_their_nodes_in_pages() {
     let (running, mut connection) = running_as(Role::Viewer);
     let at =
         |node: Option<u64>, subscriptions| NodeInterest { node: node.map(NodeId), subscriptions, members: Vec::new() };
@@ -53,7 +53,7 @@ fn topics_are_told_with_their_nodes_page_by_page() {
 }
 
 #[test]
-fn shared_groups_are_told_with_their_members_and_lag() {
+fn shared_groups_are_listed_with_members_and_lag() {
     let (running, mut connection) = running_as(Role::Viewer);
     let member = |id: &str, connected, lag| InterestedMember { client_id: ClientId::new(id).unwrap(), connected, lag };
     let at = NodeInterest { node: None, subscriptions: 1, members: vec![member("c", true, 3), member("d", false, 4)] };
@@ -101,7 +101,7 @@ fn retained_messages_are_listed_read_and_deleted() {
 }
 
 #[test]
-fn an_operator_publishes_text_and_bytes_with_all_that_mqtt_has() {
+fn an_operator_publishes_text_and_bytes_with_all_mqtt_options() {
     let (running, mut connection) = running_as(Role::Operator);
     let body = json!({
         "topic": "a/b", "payload": "hi", "qos": 2, "retain": true, "client_id": "ops",
@@ -155,7 +155,7 @@ fn an_operator_publishes_text_and_bytes_with_all_that_mqtt_has() {
 }
 
 #[test]
-fn a_payload_has_the_bound_of_all_messages() {
+fn the_message_size_limit_applies_to_the_payload() {
     let publish = PublishLimits { payload_bytes_max: 4, ..PublishLimits::default() };
     let running = start_with(GatewayConfig { publish, ..GatewayConfig::default() });
     *running.world.role.lock().unwrap() = Role::Operator;

@@ -58,7 +58,7 @@ fn a_viewer_reads_members_and_partitions() {
 }
 
 #[test]
-fn an_operator_tells_a_member_to_leave_and_hears_why_not() {
+fn an_operator_removes_a_member_or_gets_the_rejection_reason() {
     let (_running, mut connection) = running_as(Role::Operator);
     let told = connection.ask("DELETE", "/api/v1/nodes/n4", GOOD);
     assert_eq!((told.status(), told.body.as_str()), (202, r#"{"leaving":true}"#));
@@ -72,7 +72,7 @@ fn an_operator_tells_a_member_to_leave_and_hears_why_not() {
 }
 
 #[test]
-fn an_operator_drains_a_member_and_takes_it_back() {
+fn an_operator_drains_a_member_and_undoes_the_drain() {
     let (running, mut connection) = running_as(Role::Operator);
     let told = connection.ask("POST", "/api/v1/nodes/n4/drain", GOOD);
     assert_eq!((told.status(), told.body.as_str()), (202, r#"{"draining":true}"#));
@@ -91,7 +91,7 @@ fn an_operator_drains_a_member_and_takes_it_back() {
 }
 
 #[test]
-fn the_description_and_its_page_are_open_to_everybody() {
+fn the_openapi_document_and_page_need_no_authentication() {
     let running = start();
     let mut connection = running.connect_admin();
     let description = connection.ask("GET", "/api/v1/openapi.json", "");
@@ -104,7 +104,7 @@ fn the_description_and_its_page_are_open_to_everybody() {
 }
 
 #[test]
-fn nobody_else_gets_in() {
+fn unauthorized_callers_are_rejected() {
     let running = start();
     let mut connection = running.connect_admin();
     for path in ["/api/v1/nodes", "/api/v1/partitions", "/api/v1/quota"] {
@@ -120,7 +120,7 @@ fn nobody_else_gets_in() {
 }
 
 #[test]
-fn what_a_node_logs_is_told_and_changed_by_an_operator() {
+fn an_operator_reads_and_changes_the_log_level() {
     let (running, mut connection) = running_as(Role::Viewer);
     assert_eq!(connection.ask("GET", "/api/v1/log-level", GOOD).body, r#"{"directives":"info"}"#);
     let debug = r#"{"directives":"info,rollcall_raft=debug"}"#;
@@ -142,7 +142,7 @@ fn what_a_node_logs_is_told_and_changed_by_an_operator() {
 }
 
 #[test]
-fn authenticators_are_shown_in_their_order_with_how_they_fare() {
+fn authenticators_are_listed_in_order_with_their_status() {
     let running = start();
     *running.world.role.lock().unwrap() = Role::Viewer;
     let shown = running.connect_admin().ask("GET", "/api/v1/authenticators", GOOD).body;
@@ -156,7 +156,7 @@ fn authenticators_are_shown_in_their_order_with_how_they_fare() {
 
 /// Every change either says in its description that it takes a condition, or refuses one.
 #[test]
-fn no_condition_of_a_change_is_passed_over() {
+fn preconditions_are_never_ignored() {
     let (_running, mut connection) = running_as(Role::Admin);
     let description = connection.ask("GET", "/api/v1/openapi.json", "").body;
     let description: serde_json::Value = serde_json::from_str(&description).unwrap();
@@ -178,7 +178,7 @@ fn no_condition_of_a_change_is_passed_over() {
 }
 
 #[test]
-fn a_block_rule_holds_here_too_and_nobody_shuts_himself_out() {
+fn block_rules_apply_to_management_and_callers_cannot_block_themselves() {
     let (running, mut connection) = running_as(Role::Admin);
     for rule in [r#"{"kind":"address","include":"127.0.0.0/8"}"#, r#"{"kind":"username","include":"user?"}"#] {
         let answer = connection.put("PUT", "/api/v1/block-rules/b", GOOD, rule);

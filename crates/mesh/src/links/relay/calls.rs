@@ -139,7 +139,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn what_is_passed_on_at_once_is_bounded_but_a_single_call_always_passes() {
+    fn concurrent_relays_are_bounded_but_a_single_call_always_passes() {
         let passing = RelayBudget::default();
         let large = passing.try_reserve(2 * RELAY_BYTES_MAX).unwrap();
         assert!(passing.try_reserve(1).is_none());
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_holds_the_call_whole_and_no_other_envelope() {
+    fn a_relay_envelope_preserves_the_call_and_cannot_be_nested() {
         let call = Request {
             kind: 16,
             group: 5,

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_common_node_that_says_nothing_is_kept_only_for_want_of_another() {
+    fn a_silent_relay_is_kept_only_without_an_alternative() {
         let silent = (NodeId(3), None);
         let other = (NodeId(4), Some(nodes(&[2])));
         assert_eq!(select_relay(PEER, Some(NodeId(3)), &Reachability::from([silent.clone()])), Some(NodeId(3)));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_has_to_be_without_answers_for_a_while_and_answer_for_a_while() {
+    fn switching_to_and_from_a_relay_has_hysteresis() {
         let (peers, mut states) = (nodes(&[2, 3]), LinkStates::default());
         let begin = Instant::now();
         let (none, over) = (BTreeMap::new(), BTreeMap::from([(PEER, NodeId(3))]));

@@ -61,7 +61,7 @@ fn target(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 #[test]
-fn fuzzed_proxy_headers_name_an_address_that_stands_in_them_or_none() {
+fn fuzzed_proxy_headers_yield_only_addresses_they_contain() {
     run(target(&examples()), |input| check(input, header));
 }
 

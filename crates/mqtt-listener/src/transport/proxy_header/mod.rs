@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn anything_else_is_malformed() {
+    async fn invalid_proxy_headers_are_malformed() {
         let long = [b"PROXY UNKNOWN ".to_vec(), vec![b'x'; 200], b"\r\n".to_vec()].concat();
         for bytes in [
             &b"\x10\x12\x00\x04MQTT\x04\x02\x00\x3c\x00\x06cli311"[..],
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_header_cut_off_is_no_header() {
+    async fn a_truncated_header_is_rejected() {
         for whole in [b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883\r\n".to_vec(), second(0x21, 0x11, FOUR)] {
             for len in 0..whole.len() {
                 assert_eq!(header(&whole[..len]).await.0, Err(HeaderError::ConnectionClosed), "{len} of {whole:02x?}");

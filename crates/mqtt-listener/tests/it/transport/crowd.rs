@@ -24,7 +24,7 @@ async fn connects_promptly(world: &World) {
 }
 
 #[tokio::test]
-async fn those_who_say_nothing_make_room_the_oldest_first() {
+async fn silent_sockets_are_evicted_oldest_first() {
     let world = small().await;
     let mut silent = Vec::new();
     for number in 0..PENDING_MAX {
@@ -49,7 +49,7 @@ async fn those_who_say_nothing_make_room_the_oldest_first() {
 }
 
 #[tokio::test]
-async fn one_that_sends_a_byte_now_and_then_does_not_keep_its_place() {
+async fn trickling_bytes_does_not_prevent_eviction() {
     let world = small().await;
     let mut tricklers = Vec::new();
     for _ in 0..2 * PENDING_MAX {
@@ -74,7 +74,7 @@ async fn one_that_sends_a_byte_now_and_then_does_not_keep_its_place() {
 }
 
 #[tokio::test]
-async fn those_whom_this_node_lets_wait_keep_their_place() {
+async fn sockets_waiting_on_the_node_are_not_evicted() {
     let world = small().await;
     world.store.hold();
     let mut waiting = Vec::new();

@@ -22,7 +22,7 @@ async fn behind_a_balancer(connect_timeout_ms: u64) -> World {
 }
 
 #[tokio::test]
-async fn the_clients_own_address_is_the_one_that_counts() {
+async fn the_client_address_comes_from_the_proxy_header() {
     let world = behind_a_balancer(10_000).await;
     let mut raw = world.open().await;
     // Header and CONNECT in one piece: not a byte of the client may be lost.
@@ -39,7 +39,7 @@ async fn the_clients_own_address_is_the_one_that_counts() {
 }
 
 #[tokio::test]
-async fn without_a_well_formed_header_nobody_comes_in() {
+async fn a_connection_without_a_valid_proxy_header_is_rejected() {
     let world = behind_a_balancer(10_000).await;
     for bytes in [v311("a", 60), b"PROXY TCP4 192.0.2.7 10.0.0.1 8080\r\n".to_vec()] {
         let mut raw = world.open().await;
@@ -51,7 +51,7 @@ async fn without_a_well_formed_header_nobody_comes_in() {
 }
 
 #[tokio::test]
-async fn a_header_that_does_not_come_is_not_waited_for_longer_than_a_connect() {
+async fn a_missing_proxy_header_times_out_at_the_connect_deadline() {
     let world = behind_a_balancer(300).await;
     let start = Instant::now();
     let mut raw = world.open().await;

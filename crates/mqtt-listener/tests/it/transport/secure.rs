@@ -213,7 +213,7 @@ async fn clients_talk_over_web_socket_over_tls() {
 }
 
 #[tokio::test]
-async fn a_client_of_a_name_that_demands_certificates_shows_one_or_stays_outside() {
+async fn a_server_name_that_requires_client_certificates_rejects_clients_without_one() {
     let secured = secured(Limits::default()).await;
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec![]).unwrap();
@@ -236,7 +236,7 @@ async fn a_client_of_a_name_that_demands_certificates_shows_one_or_stays_outside
 }
 
 #[tokio::test]
-async fn a_handshake_counts_as_waiting_and_is_not_waited_for_longer_than_a_connect() {
+async fn a_tls_handshake_counts_as_pending_and_has_the_connect_timeout() {
     let secured = secured(Limits { connect_timeout_ms: 300, ..Limits::default() }).await;
     for address in [secured.mqtts(), secured.wss()] {
         let mut silent = Raw::open(address).await;
@@ -249,7 +249,7 @@ async fn a_handshake_counts_as_waiting_and_is_not_waited_for_longer_than_a_conne
 }
 
 #[tokio::test]
-async fn a_client_that_is_refused_in_its_handshake_is_told_why() {
+async fn a_rejected_tls_handshake_reports_the_reason() {
     let secured = secured(Limits::default()).await;
     for address in [secured.mqtts(), secured.wss()] {
         let mut raw = Raw::open(address).await;
@@ -267,7 +267,7 @@ async fn a_client_that_is_refused_in_its_handshake_is_told_why() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_tls_end_the_connection() {
+async fn non_tls_bytes_close_the_connection() {
     let secured = secured(Limits::default()).await;
     let mut raw = Raw::open(secured.mqtts()).await;
     raw.send(&v311("a", 60)).await;
@@ -277,7 +277,7 @@ async fn bytes_that_are_no_tls_end_the_connection() {
 }
 
 #[tokio::test]
-async fn after_the_lease_not_a_byte_passes_tls() {
+async fn nothing_is_sent_over_tls_after_lease_expiry() {
     let secured = secured(Limits::default()).await;
     let mut raw = secured.connect(&v5("a", 60)).await;
     raw.is_alive().await;

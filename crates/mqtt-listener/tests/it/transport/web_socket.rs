@@ -149,7 +149,7 @@ async fn a_ping_of_the_web_socket_is_answered_and_a_close_closes() {
 }
 
 #[tokio::test]
-async fn a_takeover_is_told_over_web_socket_too() {
+async fn a_takeover_is_reported_over_web_socket() {
     let world = World::new().await;
     let mut old = Web::connect(world.ws(), &v5("a", 60)).await;
     let _new = world.connect(&v5("a", 60)).await;

@@ -126,7 +126,7 @@ fn the_cursor_passes_entries_of_raft_itself() {
 }
 
 #[test]
-fn requests_and_replies_are_read_and_written_as_ever() {
+fn route_request_and_reply_encoding_is_stable() {
     let mut pair = Pair::new();
     pair.subscribe(["a/+"]);
     let cursor = RouteCursor { index: LogIndex(1), reload_after: Some("a".to_owned()) };

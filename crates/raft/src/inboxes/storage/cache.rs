@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_to_come_leave_when_the_cache_is_full_or_they_are_not_needed() {
+    fn the_cache_evicts_oldest_entries_when_full_or_unneeded() {
         let held = |cache: &Cache| cache.excerpts.keys().map(|index| index.0).collect::<Vec<_>>();
         let mut cache = Cache::new(3 * Excerpt::default().memory_bytes());
         for index in [7, 8, 9, 9, 2] {

@@ -222,7 +222,7 @@ async fn a_new_replica_has_the_messages_of_its_snapshot_on_disk_and_pulls_none_t
 }
 
 #[test]
-fn excerpts_and_pulls_of_format_6_are_read_and_written_as_ever() {
+fn format_6_excerpt_and_pull_encoding_is_stable() {
     let excerpt = Excerpt(vec![(0, message(1, 2)), (300, message(2, 0))]);
     let reply = [&excerpt, &Excerpt::default()].map(|excerpt| LogPayload(excerpt.encode().unwrap())).to_vec();
     let pull = PullRequest { snapshot: LogIndex(70_000), entries: vec![LogIndex(5), LogIndex(300)] };

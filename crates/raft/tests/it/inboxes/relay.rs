@@ -26,7 +26,7 @@ async fn relayed(cluster: &Cluster, target: InboxGroup) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_relays_nothing_twice_that_the_old_one_had_handed_over() {
+async fn a_new_leader_does_not_repeat_completed_relays() {
     let (cluster, target) = (Cluster::with_inboxes(3, 2, 3).await, InboxGroup(1));
     let (old, receiver) = (leader(&cluster, GROUP).await, leader(&cluster, target).await);
     subscriber(receiver, target, "s").await;
@@ -42,7 +42,7 @@ async fn a_new_leader_relays_nothing_twice_that_the_old_one_had_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_target_that_takes_nothing_holds_back_only_its_own_publishers_and_expiry_runs_meanwhile() {
+async fn a_stalled_target_blocks_only_its_publishers_while_expiry_continues() {
     let (cluster, stuck, other) = (Cluster::with_inboxes(3, 3, 1).await, InboxGroup(1), InboxGroup(2));
     let (node, receiver) = (leader(&cluster, GROUP).await, leader(&cluster, stuck).await);
     subscriber(receiver, stuck, "s").await;

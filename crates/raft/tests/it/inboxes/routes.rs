@@ -95,7 +95,7 @@ async fn waits(wait: &mut RoutePropagation) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_known_route_is_on_every_node_and_idle_nodes_hardly_ask() {
+async fn a_confirmed_route_is_on_every_node_and_idle_nodes_rarely_poll() {
     let cluster = four().await;
     let tables: Vec<_> = cluster.nodes.values().map(follow).collect();
     for node in cluster.nodes.values() {
@@ -183,7 +183,7 @@ async fn a_subscription_waits_for_a_node_whose_registration_has_not_arrived_here
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_catches_up_with_what_was_answered_while_it_was_counted_out() {
+async fn a_node_catches_up_on_routes_confirmed_while_it_was_retired() {
     let cluster = four().await;
     let (behind, ahead) = (super::follower(&cluster, GROUP), cluster.node(4));
     let (routes, table) = (behind.replication.inbox_routes(), follow(behind));
@@ -207,7 +207,7 @@ async fn a_node_catches_up_with_what_was_answered_while_it_was_counted_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_has_not_seen_the_founding_before_its_registration_acknowledges_nothing() {
+async fn a_node_that_missed_group_creation_before_registering_acknowledges_nothing() {
     // Nobody feeds node 4 with the cluster's log.
     let cluster = Cluster::with_inboxes(4, 1, 3).await;
     let routes = cluster.node(4).replication.inbox_routes();

@@ -58,7 +58,7 @@ async fn neither_a_large_outcome_nor_an_oversized_operation_stops_a_lane() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_lane_has_room_again_when_its_group_answers_or_its_incarnation_ends() {
+async fn a_full_lane_frees_capacity_on_a_response_or_the_end_of_its_incarnation() {
     let cluster = Cluster::with_inboxes(2, 1, 1).await;
     let (leader, node) = (leader(&cluster, GROUP).await, without_replica(&cluster, GROUP));
     let (log, large) = (node.replication.inboxes(), Operation::Publish(message(0, 1 << 20)));
