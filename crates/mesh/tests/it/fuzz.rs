@@ -98,7 +98,7 @@ fn messages(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 #[test]
-fn fuzzed_peer_messages_round_trip_or_fail() {
+fn fuzzed_messages_between_nodes_round_trip_or_fail() {
     run(messages(&message_examples()), |input| check_messages(input, same::<Frame>));
 }
 
