@@ -8,7 +8,7 @@ const REQUEST_TIMEOUT_MS = 15_000;
 /**
  * @typedef {object} Call
  * @property {string} [method]
- * @property {object} [body] sent as JSON, except for a Blob
+ * @property {unknown} [body] sent as JSON, except for a Blob
  * @property {AbortSignal} [signal]
  * @property {Record<string, string>} [headers]
  */
@@ -31,7 +31,7 @@ export const changes = new Store(0);
 
 export const reload = () => changes.set(changes.value + 1);
 
-export const segment = encodeURIComponent;
+export const segment = /** @type {(name: string) => Segment} */ (encodeURIComponent);
 
 /** The header that makes a PUT fail instead of replacing an object. */
 export const CREATE_ONLY = { "If-None-Match": "*" };
@@ -42,7 +42,8 @@ export const CREATE_ONLY = { "If-None-Match": "*" };
  */
 export function query(params) {
   const given = Object.entries(params).filter(([, value]) => (value ?? "") !== "");
-  return given.length ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+  const text = given.length ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+  return /** @type {Query} */ (text);
 }
 
 /**
@@ -73,6 +74,7 @@ export async function open(path, { method = "GET", body, signal, headers = {} } 
   if (response.status === 401 && credential && credential === session.value.credential) {
     signOut("Your credentials are no longer valid. Sign in again.");
   }
+  /** @type {Partial<Api.Problem>} */
   const problem = await response.json().catch(() => ({}));
   throw new ApiError(response.status, problem.code ?? "", problem.detail ?? `The node responded with status ${response.status}.`);
 }
@@ -89,20 +91,23 @@ export function send(path, call = {}) {
 
 /**
  * Returns the JSON of a response, or null if it has no body.
- * @param {string} path
- * @param {Call} [call]
- * @returns {Promise<any>}
+ * @template {ApiPath} P
+ * @template {Method} [M="GET"]
+ * @param {P} path
+ * @param {Omit<Call, "method" | "body"> & { method?: M, body?: BodyOf<P, M> }} [call]
+ * @returns {Promise<ResponseOf<P, M>>}
  */
 export async function request(path, call) {
   const text = await (await send(path, call)).text();
-  return text ? JSON.parse(text) : null;
+  return JSON.parse(text || "null");
 }
 
 /**
  * Reads an object to edit it. With `headers`, the later PUT fails if another user has changed the object.
- * @param {string} path
+ * @template {ReadablePath} P
+ * @param {P} path
  * @param {AbortSignal} [signal]
- * @returns {Promise<{ value: any, headers: Record<string, string> }>}
+ * @returns {Promise<{ value: ResponseOf<P>, headers: Record<string, string> }>}
  */
 export async function readForUpdate(path, signal) {
   const response = await send(path, { signal });

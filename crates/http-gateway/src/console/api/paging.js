@@ -48,7 +48,7 @@ async function fill(fetchSlice, cursor, signal) {
     const slice = await fetchSlice(page.next, PAGE_SIZE - page.items.length, signal);
     page.items.push(...slice.items);
     page.unanswered = [...new Set([...page.unanswered, ...(slice.unanswered ?? [])])];
-    page.next = slice.next;
+    page.next = slice.next ?? null;
     if (page.next === null) break;
   }
   return page;
@@ -56,14 +56,17 @@ async function fill(fetchSlice, cursor, signal) {
 
 /**
  * Pages through one list call.
- * @param {string | null} path
- * @param {{ field: string, cursor?: string, params?: Params, intervalMs?: number }} list
+ * @template {PagedPath} P
+ * @template {keyof ResponseOf<P> & string} F
+ * @param {P} path
+ * @param {{ field: F, cursor?: string, params?: Params, intervalMs?: number }} list
  *   `field` holds the items in the response, and `cursor` is the parameter that selects the page
- * @returns {Pages<any>}
+ * @returns {Pages<FieldOf<ResponseOf<P>[F], number>>}
  */
 export function useList(path, { field, cursor: parameter = "after", params = {}, intervalMs }) {
-  return usePages(path && path + query(params), async (cursor, limit, signal) => {
-    const page = await request(path + query({ ...params, limit, [parameter]: cursor ?? params[parameter] }), { signal });
+  return usePages(path + query(params), async (cursor, limit, signal) => {
+    const search = query({ ...params, limit, [parameter]: cursor ?? params[parameter] });
+    const page = /** @type {Values & Pick<Api.Topics | Api.SharedGroups, "unanswered">} */ (await request(`${path}${search}`, { signal }));
     return { items: page[field], next: page.next ?? page.cursor ?? null, unanswered: page.unanswered };
   }, intervalMs);
 }

@@ -56,10 +56,11 @@ export function useLoad(key, load, intervalMs = NORMAL_MS) {
 
 /**
  * Polls one GET call.
- * @param {string | null} path
+ * @template {ApiPath} P
+ * @param {P} path
  * @param {number} [intervalMs]
- * @returns {Loaded<any>}
+ * @returns {Loaded<ResponseOf<P>>}
  */
 export function useQuery(path, intervalMs) {
-  return useLoad(path, (signal) => request(path ?? "", { signal }), intervalMs);
+  return useLoad(path, (signal) => request(path, { signal }), intervalMs);
 }

@@ -32,6 +32,7 @@ export const tokenCredential = (token) => ({ header: `Bearer ${token}`, name: nu
  */
 async function fetchRole({ header, name }) {
   // A token is `rct_<id>_<secret>`.
+  /** @type {`${"tokens" | "users"}/${Segment}`} */
   const path = name === null ? `tokens/${segment(header.split("_")[1] ?? "")}` : `users/${segment(name)}`;
   try {
     return (await request(path, { headers: { Authorization: header } })).role;

@@ -49,8 +49,9 @@ async function* lines(path, signal) {
 
 /**
  * Reads a stream of JSON Lines with `notice` lines, until `path` changes or the view closes.
+ * @template T
  * @param {string | null} path
- * @param {(entry: any) => void} onEntry
+ * @param {(entry: T) => void} onEntry
  */
 export function useStream(path, onEntry) {
   const [status, setStatus] = useState(/** @type {StreamStatus} */ ({ state: "idle" }));
@@ -63,6 +64,7 @@ export function useStream(path, onEntry) {
     };
     (async () => {
       for await (const line of lines(path, controller.signal)) {
+        /** @type {T & Partial<Api.Notice>} */
         const entry = JSON.parse(line);
         if (entry.notice === "ended") return update({ state: "ended", message: entry.message });
         if (entry.notice === "started") update({ state: "live" });
@@ -78,7 +80,7 @@ export function useStream(path, onEntry) {
 
 /**
  * Holds the newest entries of a stream, newest first. While it is paused, it collects entries but shows no new ones.
- * @template {Api.Payload} T
+ * @template {MessagePayload} T
  * @returns {Log<T>}
  */
 export function useLog() {
@@ -91,7 +93,7 @@ export function useLog() {
     const timer = setInterval(() => setShown((last) => (last.total === held.total ? last : snapshot())), RENDER_INTERVAL_MS);
     return () => clearInterval(timer);
   }, [paused]);
-  const size = (/** @type {Api.Payload | undefined} */ entry) => (entry?.payload ?? entry?.payload_base64 ?? "").length;
+  const size = (/** @type {MessagePayload | undefined} */ entry) => (entry?.payload ?? entry?.payload_base64 ?? "").length;
   return {
     ...shown,
     paused,

@@ -37,7 +37,7 @@ export function toText(data) {
   }
 }
 
-/** @param {Api.Payload} message */
+/** @param {MessagePayload} message */
 export function payloadBytes({ payload, payload_base64 }) {
   return typeof payload_base64 === "string" ? fromBase64(payload_base64) : utf8(payload ?? "");
 }

@@ -105,7 +105,7 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
 
 /**
  * A button that deletes an object after a confirmation.
- * @param {{ path: string, what: string, effect: Html, needs?: string, label?: string, done?: string }} props
+ * @param {{ path: ApiPath, what: string, effect: Html, needs?: string, label?: string, done?: string }} props
  */
 export function DeleteButton({ path, what, effect, needs = "admin", label = "Delete", done = "Deleted" }) {
   const submit = async () => {

@@ -23,7 +23,7 @@ function withVisibleControls(text) {
 
 /**
  * The start of a payload, for a table cell.
- * @param {Api.Payload} message
+ * @param {MessagePayload} message
  * @param {string} [format]
  */
 export function payloadPreview({ payload, payload_base64 }, format = "text") {
@@ -41,7 +41,7 @@ export function payloadPreview({ payload, payload_base64 }, format = "text") {
     <code class="preview">${withVisibleControls(encoded.slice(0, PREVIEW_CHARS_MAX))}${cut && "…"}</code>`;
 }
 
-/** @param {{ message: Api.Payload }} props */
+/** @param {{ message: MessagePayload }} props */
 function Payload({ message }) {
   const [data] = useState(() => payloadBytes(message));
   const text = toText(data);

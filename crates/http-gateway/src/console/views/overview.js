@@ -9,7 +9,7 @@ import { Card, Notice, Page, Segmented, badge, figures, unansweredNotice, whenLo
 import { html } from "../ui/preact.js";
 import { table } from "../ui/table.js";
 
-/** @type {[string, string[][]][]} */
+/** @type {[string, [keyof Api.Load, string][]][]} */
 const CHARTS = [
   ["Clients", [["online", "Online"], ["sessions", "Sessions"]]],
   ["Messages per second", [["received_per_second", "Received"], ["sent_per_second", "Sent"]]],
@@ -21,11 +21,8 @@ const CHARTS = [
 
 /** @param {Route} route */
 export function Overview({ params }) {
-  /** @type {Loaded<Api.Stats>} */
   const stats = useQuery(`stats${query({ node: params.node })}`);
-  /** @type {Loaded<{ alarms: Api.Alarm[], unanswered: string[] }>} */
   const alarms = useQuery("alarms");
-  /** @type {Loaded<Api.Cluster>} */
   const { data: cluster } = useQuery("cluster");
   const minutes = params.minutes === "60" ? "60" : "15";
   const spanMs = Number(minutes) * 60_000;

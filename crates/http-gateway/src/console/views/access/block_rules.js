@@ -11,6 +11,7 @@ import { table } from "../../ui/table.js";
 
 /** @param {string} [existing] */
 async function edit(existing) {
+  /** @type {{ value: Partial<Api.BlockRule> & Pick<Api.BlockRule, "excludes">, headers: Record<string, string> }} */
   const { value, headers } = existing ? await readForUpdate(`block-rules/${segment(existing)}`) : { value: { kind: "client_id", excludes: [] }, headers: CREATE_ONLY };
   /** @type {[string, string][]} */
   const unchanged = value.expires_at ? [["keep", time(value.expires_at)]] : [];
@@ -27,6 +28,7 @@ async function edit(existing) {
     ],
     initial: { ...value, excludes: value.excludes.join("\n"), expires_in_s: value.expires_at ? "keep" : "" },
     async submit({ name, kind, include, excludes, expires_in_s, remark }) {
+      /** @type {Partial<Api.GivenBlockRule>} */
       const expiry = expires_in_s === "keep" ? { expires_at: value.expires_at } : { expires_in_s: optionalNumber(expires_in_s) };
       await request(`block-rules/${segment(name)}`, { method: "PUT", headers, body: { kind, include, excludes: splitLines(excludes), remark, ...expiry } });
       return `Saved block rule ${name}.`;
@@ -35,7 +37,6 @@ async function edit(existing) {
 }
 
 export function BlockRules() {
-  /** @type {Loaded<{ block_rules: Values[] }>} */
   const loaded = useQuery("block-rules");
   return html`
     <${Page} title="Block rules" intro="A block rule overrides all policies." actions=${html`<${Button} needs="operator" kind="primary" onClick=${() => edit()}>Create block rule<//>`}>

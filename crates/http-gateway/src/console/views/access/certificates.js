@@ -10,7 +10,15 @@ import { Button, Card, Page, badge, clientLink, code, whenLoaded } from "../../u
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
 
-/** @typedef {{ path: string, noun: string, states: string[], extra: Field, effect: string }} Kind */
+/**
+ * @typedef {object} Kind
+ * @property {"certificate-authorities" | "certificates"} path
+ * @property {string} noun
+ * @property {Api.CertificateState[]} states
+ * @property {Field & { name: keyof Api.GivenAuthority | keyof Api.GivenCertificate }} extra
+ * @property {string} effect
+ */
+/** @typedef {Api.Certificate | Api.CertificateAuthority} Registered */
 
 /** @type {Kind} */
 const AUTHORITY = {
@@ -39,7 +47,9 @@ function registerButton({ path, noun, extra }) {
     fields: [{ name: "certificate", label: "Certificate in PEM", type: "pem", rows: 8, required: true }, extra],
     label: "Register",
     async submit(values) {
-      const { common_name } = await request(path, { method: "POST", body: { certificate: values.certificate, [extra.name]: values[extra.name] || undefined } });
+      /** @type {Api.GivenAuthority & Api.GivenCertificate} */
+      const body = { certificate: values.certificate, [extra.name]: values[extra.name] || undefined };
+      const { common_name } = await request(path, { method: "POST", body });
       return `Registered ${noun} ${common_name}.`;
     },
   });
@@ -48,15 +58,15 @@ function registerButton({ path, noun, extra }) {
 
 /**
  * @param {Kind} kind
- * @returns {import("../../ui/table.js").Table<Values>["columns"]}
+ * @returns {import("../../ui/table.js").Table<Registered>["columns"]}
  */
 function stateColumns({ path, noun, states, effect }) {
-  const edit = (/** @type {Values} */ { id, common_name, state }) => showForm({
+  const edit = (/** @type {Registered} */ { id, common_name, state }) => showForm({
     title: `Edit ${noun} ${common_name}`,
     intro: `Any state but Active closes the connections that depend on this ${noun}.${states.includes("REVOKED") ? " Revoking is permanent." : ""}`,
     fields: [{ name: "state", label: "State", type: "select", options: stateOptions(states) }],
     initial: { state: states.includes(state) ? state : "ACTIVE" },
-    submit: (body) => request(`${path}/${segment(id)}`, { method: "PUT", body }).then(() => `Saved ${noun} ${common_name}.`),
+    submit: (values) => request(`${path}/${segment(id)}`, { method: "PUT", body: { state: values.state } }).then(() => `Saved ${noun} ${common_name}.`),
   });
   return [
     ["State", ({ state }) => badge(state === "ACTIVE" ? "good" : state === "REVOKED" ? "bad" : "plain", words(state))],
@@ -69,9 +79,8 @@ function stateColumns({ path, noun, states, effect }) {
 
 /** @param {Route} route */
 export function Certificates({ params }) {
-  /** @type {Loaded<{ certificate_authorities: Values[] }>} */
-  const authorities = useQuery(AUTHORITY.path);
-  const pages = useList(CERTIFICATE.path, { field: "certificates", params: { state: params.state, authority: params.authority } });
+  const authorities = useQuery("certificate-authorities");
+  const pages = useList("certificates", { field: "certificates", params: { state: params.state, authority: params.authority } });
   const filters = [
     { name: "state", label: "State", type: "select", options: [["", "All"], ...stateOptions([...CERTIFICATE.states, "PENDING_ACTIVATION"])] },
     { name: "authority", label: "CA", type: "select", options: [["", "All"], ...(authorities.data?.certificate_authorities ?? []).map((one) => [one.id, one.common_name])] },

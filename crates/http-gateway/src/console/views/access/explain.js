@@ -7,15 +7,16 @@ import { words } from "../../ui/format.js";
 import { Card, badge, code } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 
-/** @type {[string, string][]} */
+/** @type {[Api.Action, string][]} */
 export const ACTIONS = [["connect", "Connect"], ["pub", "Publish"], ["sub", "Subscribe"]];
 
 export function Explain() {
   const [values, setValues] = useState(/** @type {Values} */ ({ action: "pub", qos: "0" }));
-  const [result, setResult] = useState(/** @type {Values | null} */ (null));
+  const [result, setResult] = useState(/** @type {Api.Explained & { values: Values } | null} */ (null));
   const connects = values.action === "connect";
   const form = useSubmit(async () => {
     const { action, username, client_id, ip, topic, qos, retain } = values;
+    /** @type {Api.GivenQuestion} */
     const body = { action, username, client_id: client_id || undefined, ip: ip || undefined, topic: connects ? undefined : topic, qos: Number(qos), retain };
     setResult({ ...(await request("policies/explain", { method: "POST", body })), values });
   });

@@ -10,17 +10,17 @@ import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 import { parseProperties } from "../messages/publish_form.js";
 
-/** @type {(identity: Values) => string} */
-const propertyLines = ({ properties }) => properties.map((/** @type {Values} */ { name, value }) => `${name}=${value}`).join("\n");
+/** @type {(identity: Api.DeviceIdentity) => string} */
+const propertyLines = ({ properties }) => properties.map(({ name, value }) => `${name}=${value}`).join("\n");
 
-/** @param {Values} identity */
+/** @param {Api.DeviceIdentity} identity */
 function showKeys({ client_id, primary_key, secondary_key }) {
   showDetails(`Keys of ${client_id}`, html`<p>Primary key</p><pre class="secret">${primary_key}</pre><p>Secondary key</p><pre class="secret">${secondary_key}</pre>`);
 }
 
 /**
  * Identities have no ETag, so a PUT would silently change an existing one.
- * @param {string} path
+ * @param {`device-identities/${Segment}`} path
  */
 async function requireAbsent(path) {
   const existing = await request(path).catch((error) => {
@@ -29,7 +29,7 @@ async function requireAbsent(path) {
   if (existing) throw new Error("This client id already has an identity.");
 }
 
-/** @param {Values} [identity] */
+/** @param {Api.DeviceIdentity} [identity] */
 function edit(identity) {
   const initial = identity ? { ...identity, properties: propertyLines(identity) } : { enabled: true, properties: "" };
   const hint = `In Base64. Leave empty to ${identity ? "keep the key" : "generate one"}.`;
@@ -47,9 +47,11 @@ function edit(identity) {
     ],
     initial,
     async submit({ client_id, enabled, properties, regenerate, primary_key, secondary_key }) {
-      const path = `device-identities/${segment(client_id)}`;
+      const path = /** @type {const} */ (`device-identities/${segment(client_id)}`);
       if (!identity) await requireAbsent(path);
+      /** @type {Api.GivenIdentity} */
       const keys = { regenerate, primary_key: primary_key || undefined, secondary_key: secondary_key || undefined };
+      /** @type {Api.GivenIdentity} */
       const body = { enabled, properties: properties === initial.properties ? undefined : parseProperties(properties), ...keys };
       const saved = await request(path, { method: "PUT", body });
       if (!identity || regenerate?.length) showKeys(saved);

@@ -23,13 +23,14 @@ const FIELDS = [
   { name: "retain", label: "Publishes", type: "select", options: [["3", "All"], ["1", "Only retained"], ["2", "Only not retained"]], advanced: true },
 ];
 
-/** @param {Values} values */
+/** @type {(values: Values) => Api.GivenPolicy} */
 function toPolicy({ name, effect, actions, resources, username, client_id, ip, qos, retain }) {
+  /** @type {Partial<Api.GivenPolicy>} */
   const clients = { username: username || null, client_id: client_id || null, ip: ip || null };
   return { name, effect, actions, resources: splitLines(resources), ...clients, qos: qos.map(Number), retain: Number(retain) };
 }
 
-/** @type {(name: string, place: number) => Promise<void>} */
+/** @type {(name: string, place: number) => Promise<null>} */
 const putPlace = (name, place) => request(`policies/${segment(name)}/place`, { method: "PUT", body: { place } });
 
 /** @param {string} [existing] */
@@ -88,7 +89,6 @@ function conditions({ username, client_id, ip, qos, retain }) {
 }
 
 export function Policies() {
-  /** @type {Loaded<{ policies: Api.Policy[], unreachable?: Api.UnreachablePolicy[] }>} */
   const loaded = useQuery("policies");
   return html`
     <${Page} title="Policies" intro="The first matching policy decides." actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => edit()}>Create policy<//>`}>

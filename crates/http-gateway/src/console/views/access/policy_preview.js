@@ -7,15 +7,16 @@ import { html } from "../../ui/preact.js";
 
 const LISTED_MAX = 10;
 
-/** @type {(change: Values) => Promise<Api.PolicyPreview>} */
+/** @type {(change: Api.GivenPolicyChange) => Promise<Api.PolicyChangeResult>} */
 export const dryRun = (change) => request("policy-changes", { method: "POST", body: { ...change, dry_run: true } });
 
 /**
- * @param {Api.PolicyPreview} preview
+ * @param {Api.PolicyChangeResult} preview
  * @param {string} name of the changed policy
  * @param {string} [note]
  */
 export function previewSummary({ order, unreachable, with_share_prefix: withSharePrefix, impact }, name, note) {
+  if (!impact) throw new Error("The node did not report the impact of the change.");
   const count = (/** @type {number} */ value) => (value ? number(value) : null);
   const isHarmful = impact.clients_losing_connect + impact.clients_losing_publish + impact.subscriptions_suspended + impact.subscriptions_removed > 0;
   return html`

@@ -24,7 +24,6 @@ function create() {
 }
 
 export function Tokens() {
-  /** @type {Loaded<{ tokens: Values[] }>} */
   const loaded = useQuery("tokens");
   return html`
     <${Page} title="API tokens" intro="A token cannot be changed. Create a new one and delete the old one." actions=${html`<${Button} needs="admin" kind="primary" onClick=${create}>Create token<//>`}>

@@ -29,7 +29,7 @@ export function changeOwnPassword({ name, role }) {
   });
 }
 
-/** @param {Values} [user] */
+/** @param {Api.User} [user] */
 function edit(user) {
   showForm({
     title: user ? `Edit user ${user.username}` : "Create user",
@@ -72,7 +72,7 @@ export function Users({ params }) {
         })}
       <//>
       <${Card} title="Authenticators of this node">
-        ${whenLoaded(useQuery("authenticators"), ({ authenticators }) => table(/** @type {Values[]} */ (authenticators), {
+        ${whenLoaded(useQuery("authenticators"), ({ authenticators }) => table(authenticators, {
           label: "Authenticators",
           empty: "No authenticators are configured.",
           columns: [

@@ -16,7 +16,6 @@ import { Timeline } from "./timeline.js";
 
 /** @param {Route} route */
 export function Client({ name: id }) {
-  /** @type {Loaded<Api.Details>} */
   const loaded = useQuery(`clients/${segment(id)}/details`, FAST_MS);
   useReloadOnTransition(id);
   const { data, error } = loaded;
@@ -38,7 +37,7 @@ export function Client({ name: id }) {
 }
 
 /**
- * @param {Api.Details} details
+ * @param {Api.ClientDetails} details
  * @param {boolean | null} online
  */
 function findings({ findings: found, presence, unavailable }, online) {
@@ -54,7 +53,7 @@ function findings({ findings: found, presence, unavailable }, online) {
     </div>`);
 }
 
-/** @param {Api.Details} details */
+/** @param {Api.ClientDetails} details */
 function connectionCard({ presence, connection, connections, will, unavailable }) {
   const keepAlive = connection?.keep_alive ?? presence?.keep_alive;
   const last = presence?.last_disconnect;

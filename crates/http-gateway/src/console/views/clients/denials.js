@@ -30,7 +30,6 @@ export function denialTable(refusals, withClient) {
 
 /** @param {Route} route */
 export function Denials({ params }) {
-  /** @type {Loaded<{ refusals: Api.Refusal[], unanswered: string[] }>} */
   const loaded = useQuery(`refusals${query({ text: params.text, limit: DENIALS_MAX })}`);
   return html`
     <${Page} title="Denials" intro="What the nodes rejected recently, and why. Repeats are counted in one row.">

@@ -27,7 +27,6 @@ function onlineFirst({ prefix, username, node, online }) {
 /** @param {Route} route */
 export function Clients({ params }) {
   const pages = usePages(JSON.stringify(params), onlineFirst(params));
-  /** @type {Loaded<{ nodes: Api.Member[] }>} */
   const { data } = useQuery("nodes");
   /** @type {Field[]} */
   const filters = [

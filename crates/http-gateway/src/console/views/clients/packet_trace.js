@@ -24,7 +24,7 @@ export const PacketTracePage = () => html`
 export function PacketTrace({ clientId }) {
   const [values, setValues] = useState(/** @type {Values} */ ({ client_id: clientId, seconds: "300" }));
   const [run, setRun] = useState({ path: /** @type {string | null} */ (null), number: 0 });
-  /** @type {Log<Api.Packet>} */
+  /** @type {Log<Api.PacketLine>} */
   const log = useLog();
   // The fragment is not sent. It makes a repeated trace a new stream.
   const status = useStream(run.path && `${run.path}#${run.number}`, log.add);

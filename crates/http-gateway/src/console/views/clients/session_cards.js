@@ -10,7 +10,7 @@ import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { DeleteSessionButton, expiry } from "./sessions.js";
 
-/** @param {Api.Details} details */
+/** @param {Api.ClientDetails} details */
 export function sessionCard({ client_id, session, queue, unavailable }) {
   if (!session) {
     return html`<${Card} title="Session and queue" id="queue"><${Empty}>${unavailable.includes("session") ? "Unknown." : "No persistent session."}<//><//>`;
@@ -38,9 +38,9 @@ export function sessionCard({ client_id, session, queue, unavailable }) {
     <//>`;
 }
 
-/** @param {Api.Details} details */
+/** @param {Api.ClientDetails} details */
 export function subscriptionsCard({ client_id, subscriptions, session, connection, unavailable }) {
-  const path = `clients/${segment(client_id)}/subscriptions`;
+  const path = /** @type {const} */ (`clients/${segment(client_id)}/subscriptions`);
   const add = () => showForm({
     title: "Add a subscription",
     intro: "The client's own permissions and limits apply. It receives the matching retained messages.",

@@ -19,7 +19,6 @@ export const DeleteSessionButton = ({ id }) => html`
     effect="Its subscriptions and queued messages are deleted permanently, and its connection closes." />`;
 
 export function Sessions() {
-  /** @type {Pages<Api.Session>} */
   const pages = useList("sessions", { field: "sessions" });
   return html`
     <${Page} title="Sessions" intro="Persistent sessions keep subscriptions and queue messages while their client is offline.">

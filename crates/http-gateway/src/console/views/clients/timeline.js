@@ -20,21 +20,21 @@ const CLOCK_TOLERANCE_MS = 1000;
  * @param {string} id
  * @param {number} spanMs
  * @param {AbortSignal} signal
- * @returns {Promise<{ events: Values[], next: string | null, online_share: number | null } | null>}
+ * @returns {Promise<Api.Connections | null>}
  */
 async function loadHistory(id, spanMs, signal) {
   if (!(await request("history", { signal })).items[0]?.connections) return null;
   return request(`clients/${segment(id)}/connections${query({ from: Date.now() - spanMs, limit: EVENTS_MAX })}`, { signal });
 }
 
-/** @param {{ id: string, recent: Api.Connection[], online: boolean | null }} props */
+/** @param {{ id: string, recent: Api.RecentConnection[], online: boolean | null }} props */
 export function Timeline({ id, recent, online }) {
   const [range, setRange] = useState("3600000");
   const spanMs = Number(range);
   const { data: history, error } = useLoad(range, (signal) => loadHistory(id, spanMs, signal), HISTORY_INTERVAL_MS);
   const isRecent = (/** @type {Values} */ event) => recent.some((one) => Math.abs(one.connected_at - event.connected_at) < CLOCK_TOLERANCE_MS);
   const older = (history?.events ?? []).filter((event) => event.disconnected_at && event.connected_at && !isRecent(event))
-    .map((event) => /** @type {Api.Connection} */ ({ ...event, address: event.peername }));
+    .map((event) => /** @type {Api.RecentConnection} */ ({ ...event, address: event.peername }));
   const all = [...recent, ...older].sort((a, b) => b.connected_at - a.connected_at);
   const now = Date.now();
   const percent = (/** @type {number} */ at) => Math.max(0, Math.min(100, 100 - ((now - at) / spanMs) * 100));

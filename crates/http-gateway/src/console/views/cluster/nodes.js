@@ -1,6 +1,6 @@
 // The members of the cluster, their load, and the actions that take one out of service.
 
-import { request, segment } from "../../api/http.js";
+import { query, request, segment } from "../../api/http.js";
 import { FAST_MS, useQuery } from "../../api/polling.js";
 import { href } from "../../router.js";
 import { showForm } from "../../ui/dialog.js";
@@ -10,14 +10,14 @@ import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { RebalanceButton, RebalanceProgress } from "./rebalance.js";
 
-/** @param {Api.Member} node */
+/** @param {Api.Node} node */
 function state({ alive, draining, leaving }) {
   if (leaving) return badge("warn", "Leaving");
   if (draining) return badge("warn", "Drained");
   return alive ? badge("good", "Serving") : badge("bad", "Down");
 }
 
-/** @type {(node: Api.Member, online: number | undefined) => void} */
+/** @type {(node: Api.Node, online: number | undefined) => void} */
 function drain({ name, draining }, online) {
   const clients = online === undefined ? "clients" : plural(online, "client");
   showForm({
@@ -34,7 +34,7 @@ function drain({ name, draining }, online) {
   });
 }
 
-/** @type {(node: Api.Member, cluster: Api.Cluster) => void} */
+/** @type {(node: Api.Node, cluster: Api.Cluster) => void} */
 function remove({ name }, { members, replicas }) {
   const others = members.filter((other) => other.name !== name && !other.leaving);
   const down = others.filter((other) => !other.alive).map((other) => other.name);
@@ -65,18 +65,15 @@ async function editLogLevel(node) {
     intro: "Applies only to the node that serves this console, until it restarts.",
     fields: [{ name: "directives", label: "Level or directives", required: true, hint: "For example: info,rollcall_raft=debug" }],
     initial: await request("log-level"),
-    submit: (body) => request("log-level", { method: "PUT", body }).then(() => "Changed the log level."),
+    submit: ({ directives }) => request("log-level", { method: "PUT", body: { directives } }).then(() => "Changed the log level."),
   });
 }
 
 export function Nodes() {
-  /** @type {Loaded<Api.Cluster>} */
   const loaded = useQuery("cluster", FAST_MS);
-  /** @type {Loaded<Api.Stats>} */
-  const stats = useQuery(`stats?since=${Number.MAX_SAFE_INTEGER}`, FAST_MS);
-  const load = (/** @type {Api.Member} */ { name }) => (stats.error ? undefined : stats.data?.nodes.find(({ node }) => node === name));
+  const stats = useQuery(`stats${query({ since: Number.MAX_SAFE_INTEGER })}`, FAST_MS);
+  const load = (/** @type {Api.Node} */ { name }) => (stats.error ? undefined : stats.data?.nodes.find(({ node }) => node === name));
   const here = loaded.data?.node;
-  /** @type {Loaded<{ rebalance: Api.Rebalance | null }>} */
   const latest = useQuery("rebalance", FAST_MS);
   const rebalance = latest.error ? undefined : latest.data?.rebalance;
   const actions = here && html`

@@ -9,7 +9,6 @@ import { table } from "../../ui/table.js";
 const WARN_SHARE = 0.8;
 
 export function Quota() {
-  /** @type {Loaded<{ limits: { name: string, limit: number, demand: number, nodes: Values[] }[] }>} */
   const loaded = useQuery("quota", FAST_MS);
   return html`
     <${Page} title="Quota" intro="Limits are set in the configuration and shared among the nodes. A rate is measured only if it has a limit.">

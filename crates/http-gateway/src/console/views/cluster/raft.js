@@ -7,9 +7,7 @@ import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
 export function Raft() {
-  /** @type {Loaded<Api.Cluster>} */
   const cluster = useQuery("cluster", FAST_MS);
-  /** @type {Loaded<{ partitions: Api.Partition[] }>} */
   const placement = useQuery("partitions", FAST_MS);
   const name = (/** @type {number} */ id) => cluster.data?.members.find((member) => member.id === id)?.name ?? `node ${id}`;
   const replicas = (/** @type {Api.Partition} */ { replicas: ids, lags, leader }) => ids.map((id, index) => {
@@ -35,7 +33,7 @@ export function Raft() {
           empty: "The cluster has not formed yet.",
           columns: [
             ["Partition", ({ partition }) => partition],
-            ["Leader", ({ leader }) => (leader === null ? badge("bad", "No leader") : name(leader))],
+            ["Leader", ({ leader = null }) => (leader === null ? badge("bad", "No leader") : name(leader))],
             ["Replicas", replicas],
             ["State", ({ moving }) => (moving ? badge("warn", "Moving") : "Stable")],
           ],

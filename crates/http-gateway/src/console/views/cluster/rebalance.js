@@ -25,7 +25,8 @@ function start() {
     ],
     initial: { rate: "100", include_clean_sessions: false },
     label: "Rebalance",
-    submit: (values) => request("rebalance", { method: "POST", body: { ...values, rate: Number(values.rate) } }).then(() => "Started the rebalance."),
+    submit: ({ rate, include_clean_sessions }) =>
+      request("rebalance", { method: "POST", body: { rate: Number(rate), include_clean_sessions } }).then(() => "Started the rebalance."),
   });
 }
 

@@ -11,10 +11,9 @@ import { table } from "../../ui/table.js";
 
 /** @param {{ sink: string }} props */
 export function BlockingRecords({ sink }) {
-  const path = `sinks/${segment(sink)}/blocking-records`;
-  /** @type {Loaded<{ blocking_records: Values[] }>} */
+  const path = /** @type {const} */ (`sinks/${segment(sink)}/blocking-records`);
   const loaded = useQuery(path);
-  const confirmSkip = (/** @type {Values} */ { position, record }) => showForm({
+  const confirmSkip = (/** @type {Api.BlockingRecord} */ { position, record }) => showForm({
     title: "Move this record to the dead letters?",
     intro: html`
       <p>Later records with its key are sent without it. You can retry or delete it afterwards.</p>

@@ -5,9 +5,9 @@ import { useSubmit } from "../../ui/form.js";
 import { ErrorNotice, Notice } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 
-/** @param {{ kind: string, values: Values, toBody: (values: Values) => Values }} props */
+/** @param {{ kind: "sinks" | "sources", values: Values, toBody: (values: Values) => Api.Sink | Api.Source }} props */
 export function ConnectionTest({ kind, values, toBody }) {
-  const [result, setResult] = useState(/** @type {Values | null} */ (null));
+  const [result, setResult] = useState(/** @type {Api.ConnectionTest & { tested: string } | null} */ (null));
   const current = JSON.stringify(values);
   const { busy, error, submit } = useSubmit(async () => {
     setResult(null);

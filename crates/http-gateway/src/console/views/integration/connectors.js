@@ -11,12 +11,14 @@ import { table } from "../../ui/table.js";
 import { editResource, typeName } from "./resource_form.js";
 import { warningNotices } from "./warnings.js";
 
+/** @typedef {{ name: string } & Pick<Api.Sink | Api.Source, "type" | "warnings"> & Partial<Api.SinkStatus | Api.SourceStatus>} Row */
+
 /** @type {Record<string, Tone>} */
 const TONES = { connected: "good", failing: "bad", disabled: "plain" };
 
 export const stateBadge = (state = "unknown") => badge(TONES[state] ?? "warn", words(state));
 
-/** @type {(status: Values) => string} */
+/** @type {(status: Partial<Api.SinkStatus>) => string} */
 export const lag = ({ pending, oldest_pending_age_ms: age }) => (pending === 0 || typeof age === "number" ? duration(age ?? 0) : "Unknown");
 
 /** @type {(kind: "sink" | "source", name: string) => Html} */
@@ -25,14 +27,14 @@ export const connectorActions = (kind, name) => html`
   <${DeleteButton} path="${kind}s/${segment(name)}" what="${kind} ${name}"
     effect=${kind === "sink" ? "Its pending records and dead letters are deleted permanently." : "It stops publishing, and its dead letters are deleted permanently."} />`;
 
-/** @param {{ kind: "sink" | "source", intro: string, counters: import("../../ui/table.js").Table<Values>["columns"] }} props */
+/** @param {{ kind: "sink" | "source", intro: string, counters: import("../../ui/table.js").Table<Row>["columns"] }} props */
 function Connectors({ kind, intro, counters }) {
-  /** @type {Loaded<Values[]>} */
+  /** @type {Loaded<Row[]>} */
   const loaded = useLoad(kind, async (signal) => {
     const { items } = await request(`${kind}s`, { signal });
     // A status that fails leaves only its own row unknown.
-    const status = (/** @type {Values} */ { name }) => request(`${kind}s/${segment(name)}/status`, { signal }).catch((error) => ({ error: error.message }));
-    return Promise.all(items.map(async (/** @type {Values} */ item) => ({ ...item, ...(await status(item)) })));
+    const status = (/** @type {{ name: string }} */ { name }) => request(`${kind}s/${segment(name)}/status`, { signal }).catch((error) => ({ error: error.message }));
+    return Promise.all(items.map(async (item) => ({ ...item, ...(await status(item)) })));
   });
   return html`
     <${Page} title="${words(kind)}s" intro=${intro} actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => editResource(`${kind}s`)}>Create ${kind}<//>`}>
@@ -55,15 +57,15 @@ function Connectors({ kind, intro, counters }) {
 
 export const Sinks = () => html`
   <${Connectors} kind="sink" intro="Sinks deliver what rules select. Lag is the age of the oldest pending record." counters=${[
-    ["Pending", (/** @type {Values} */ sink) => number(sink.pending), "number"],
-    ["Lag", (/** @type {Values} */ sink) => lag(sink), "number"],
-    ["Delivered", (/** @type {Values} */ sink) => number(sink.delivered), "number"],
-    ["Dead letters", (/** @type {Values} */ sink) => number(sink.dead), "number"],
+    ["Pending", (/** @type {Partial<Api.SinkStatus>} */ sink) => number(sink.pending), "number"],
+    ["Lag", (/** @type {Partial<Api.SinkStatus>} */ sink) => lag(sink), "number"],
+    ["Delivered", (/** @type {Partial<Api.SinkStatus>} */ sink) => number(sink.delivered), "number"],
+    ["Dead letters", (/** @type {Partial<Api.SinkStatus>} */ sink) => number(sink.dead), "number"],
   ]} />`;
 
 export const Sources = () => html`
   <${Connectors} kind="source" intro="Sources publish messages from Kafka, RocketMQ or another MQTT broker." counters=${[
-    ["Published", (/** @type {Values} */ source) => number(source.published), "number"],
-    ["Dropped", (/** @type {Values} */ source) => number(source.dropped), "number"],
-    ["Dead letters", (/** @type {Values} */ source) => number(source.dead), "number"],
+    ["Published", (/** @type {Partial<Api.SourceStatus>} */ source) => number(source.published), "number"],
+    ["Dropped", (/** @type {Partial<Api.SourceStatus>} */ source) => number(source.dropped), "number"],
+    ["Dead letters", (/** @type {Partial<Api.SourceStatus>} */ source) => number(source.dead), "number"],
   ]} />`;

@@ -9,11 +9,17 @@ import { Button, Card, code } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 
-/** @param {{ path: string, count?: number, retryEffect: string, column: [string, (letter: Values) => Html] }} props */
+/**
+ * @param {object} props
+ * @param {`${"sinks" | "sources"}/${Segment}`} props.path
+ * @param {number} [props.count]
+ * @param {string} props.retryEffect
+ * @param {[string, (letter: Api.DeadLetter | Api.SourceDeadLetter) => Html]} props.column
+ */
 export function DeadLetters({ path, count, retryEffect, column }) {
   const deadLetters = useList(`${path}/dead-letters`, { field: "dead_letters", cursor: "cursor" });
 
-  /** @type {(label: string, intro: string, method: string, suffix: string) => Html} */
+  /** @type {(label: string, intro: string, method: "POST" | "DELETE", suffix: "" | "/retry") => Html} */
   const action = (label, intro, method, suffix) => {
     const submit = async () => {
       const { count: processed, remaining } = await request(`${path}/dead-letters${suffix}`, { method });

@@ -15,13 +15,13 @@ const TYPES = { kafka: "Kafka", rocketmq: "RocketMQ", http: "HTTP", mqtt: "MQTT"
 export const typeName = (/** @type {string} */ type) => TYPES[type] ?? type;
 
 /**
- * @param {string} kindName
+ * @param {ResourcePath} kindName
  * @param {string} [existing]
  */
 export async function editResource(kindName, existing) {
   const [{ kinds }, openapi] = await Promise.all([request("resource-kinds"), request("openapi.json")]);
-  /** @type {Api.Kind} */
-  const kind = kinds.find((/** @type {Api.Kind} */ one) => one.kind === kindName);
+  const kind = kinds.find((one) => one.kind === kindName);
+  if (!kind) throw new Error(`This node does not support ${kindName}.`);
   const reference = openapi.paths[`/api/v1/${kindName}/{name}`].put.requestBody.content["application/json"].schema;
   const schema = openapi.components.schemas[reference.$ref?.split("/").pop()] ?? reference;
   /** @type {Values[]} */
@@ -30,6 +30,7 @@ export async function editResource(kindName, existing) {
   const fieldsOf = (/** @type {string} */ type) => schemaFields(variants[types.indexOf(type)] ?? schema, kind.secret_fields);
   // An example shows the shape of JSON fields, but an example secret must never become a real one.
   const example = types.length || kind.secret_fields.length ? {} : kind.example;
+  /** @type {{ value: Values, headers: Record<string, string> }} */
   const { value, headers } = existing ? await readForUpdate(`${kindName}/${segment(existing)}`) : { value: example, headers: CREATE_ONLY };
   const defaults = Object.assign({}, ...types.map((type) => toValues(fieldsOf(type), {})));
   const type = value.type ?? types[0];

@@ -20,9 +20,9 @@ function summary(resource) {
   return code(text.length > SUMMARY_CHARS_MAX ? `${text.slice(0, SUMMARY_CHARS_MAX)}…` : text);
 }
 
-/** @param {Api.Kind} props */
+/** @param {Api.ResourceKindInfo & { kind: ResourcePath }} props */
 function Kind({ kind, singular, description, write_role, count, count_max }) {
-  /** @type {Loaded<{ items: Values[] }>} */
+  /** @type {Loaded<{ items: ResponseOf<ResourcePath>["items"][number][] }>} */
   const loaded = useQuery(kind, ONCE);
   const create = html`<${Button} needs=${write_role} disabled=${count >= count_max} onClick=${() => editResource(kind)}>Create ${singular}<//>`;
   const effect = kind === "history" ? "All recorded messages and connections are deleted too." : "It stops applying on all nodes. This cannot be undone.";
@@ -45,9 +45,8 @@ function Kind({ kind, singular, description, write_role, count, count_max }) {
 }
 
 export function Resources() {
-  /** @type {Loaded<{ kinds: Api.Kind[] }>} */
   const loaded = useQuery("resource-kinds", ONCE);
-  const shown = (/** @type {Api.Kind} */ { kind, read_role }) => !WITH_OWN_PAGE.includes(kind) && can(read_role);
+  const shown = (/** @type {Api.ResourceKindInfo} */ { kind, read_role }) => !WITH_OWN_PAGE.includes(kind) && can(read_role);
   return html`
     <${Page} title="Other resources">${whenLoaded(loaded, ({ kinds }) => kinds.filter(shown).map((kind) => html`<${Kind} key=${kind.kind} ...${kind} />`))}<//>`;
 }

@@ -21,15 +21,14 @@ export function RuleEditor({ name }) {
     <${Page} title=${name || "Create rule"} parent=${["rules", "Rules"]}>${whenLoaded(loaded, (stored) => html`<${Editor} existing=${name} stored=${stored} />`)}<//>`;
 }
 
-/** @param {{ existing: string, stored: { value: Values, headers: Record<string, string> } }} props */
+/** @param {{ existing: string, stored: { value: Api.Rule, headers: Record<string, string> } }} props */
 function Editor({ existing, stored }) {
   const [values, setValues] = useState(stored.value);
   // The ETag must stay that of the version which the form started from.
   const [headers] = useState(stored.headers);
-  /** @type {Loaded<{ items: Values[] }>} */
   const { data: sinks } = useQuery("sinks");
   const form = useSubmit(async () => {
-    const { warnings } = await request(`rules/${segment(values.name)}`, { method: "PUT", headers, body: values });
+    const { warnings } = await request(`rules/${segment(values.name ?? "")}`, { method: "PUT", headers, body: values });
     // The list shows the warnings.
     toast(`Saved rule ${values.name}${warnings?.length ? " with warnings" : ""}.`);
     navigate(href("rules"));
@@ -58,9 +57,10 @@ function Editor({ existing, stored }) {
 /** @param {{ sql: string }} props */
 function TestPanel({ sql }) {
   const [sample, setSample] = useState(/** @type {Values} */ ({ topic: "sensors/1", client_id: "sample", qos: "1", payload: '{"temp": 35}' }));
-  const [result, setResult] = useState(/** @type {Values | null} */ (null));
+  const [result, setResult] = useState(/** @type {Api.RuleTestResult & { sql: string, sample: Values } | null} */ (null));
   const form = useSubmit(async () => {
     const { topic, client_id, username, qos, payload, properties } = sample;
+    /** @type {Api.GivenMessage} */
     const message = { topic, payload, client_id: client_id || undefined, qos: Number(qos), properties: { user_properties: parseProperties(properties) } };
     setResult({ ...(await request("rules/test", { method: "POST", body: { sql, message, username } })), sql, sample });
   });
@@ -78,7 +78,7 @@ function TestPanel({ sql }) {
         ${result?.sql === sql && result.sample === sample && (result.matched
           ? html`<p>${badge("good", "Matched")} ${result.output ? "Sinks receive:" : "Sinks receive the payload unchanged."}</p>
               ${result.output && html`<pre>${JSON.stringify(result.output, null, 2)}</pre>`}`
-          : html`<p>${badge("warn", "No match")} The message does not pass the ${result.rejected_by.toUpperCase()} clause.</p>`)}
+          : html`<p>${badge("warn", "No match")} The message does not pass the ${result.rejected_by?.toUpperCase()} clause.</p>`)}
       </div>
     <//>`;
 }

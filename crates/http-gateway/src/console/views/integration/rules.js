@@ -11,11 +11,9 @@ import { table } from "../../ui/table.js";
 import { warningNotices } from "./warnings.js";
 
 export function Rules() {
-  /** @type {Loaded<{ items: { name: string, sql: string, sinks: string[], enabled: boolean, warnings?: Values[] }[] }>} */
   const loaded = useQuery("rules");
-  /** @type {Loaded<{ rules: Values[], unanswered: string[] }>} */
   const counters = useQuery("rule-counters");
-  /** @type {(field: string) => (rule: { name: string }) => string} */
+  /** @type {(field: Exclude<keyof Api.RuleCounters, "name">) => (rule: { name: string }) => string} */
   const count = (field) => (rule) => number(counters.data?.rules.find(({ name }) => name === rule.name)?.[field]);
   const create = html`<${Button} needs="admin" kind="primary" onClick=${() => navigate(href("rules", "", { new: 1 }))}>Create rule<//>`;
   return html`

@@ -15,7 +15,7 @@ const CHART_SPAN_MS = 5 * 60_000;
 
 /** @param {Route} route */
 export function Sink({ name }) {
-  const path = `sinks/${segment(name)}`;
+  const path = /** @type {const} */ (`sinks/${segment(name)}`);
   const loaded = useQuery(`${path}/status`, FAST_MS);
   const status = loaded.data;
   const settings = useQuery(path, ONCE).data;
@@ -31,7 +31,7 @@ export function Sink({ name }) {
   return html`
     <${Page} title=${name} parent=${["sinks", "Sinks"]} intro=${status?.endpoint} actions=${connectorActions("sink", name)}
       badge=${status && html`<span id="status">${stateBadge(loaded.error ? undefined : status.state)}</span>`}>
-      ${whenLoaded(loaded, () => html`
+      ${whenLoaded(loaded, (status) => html`
         ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
         ${status.spool_full && html`<${Notice} tone="bad">The spool is full (limit: ${bytes(status.spool_bytes_max)}).<//>`}
         ${warningNotices(settings?.warnings)}
@@ -46,6 +46,6 @@ export function Sink({ name }) {
         <div class="columns">${chart("Pending records", ["pending", "Pending"])}${chart("Lag in seconds", ["lag", "Lag"])}</div>`)}
       <${BlockingRecords} sink=${name} />
       <${DeadLetters} path=${path} count=${status?.dead} retryEffect="They are queued again as new records."
-        column=${["Publisher", (/** @type {Values} */ { record }) => clientLink(record?.client_id)]} />
+        column=${["Publisher", (/** @type {Api.DeadLetter} */ { record }) => clientLink(record?.client_id)]} />
     <//>`;
 }

@@ -10,13 +10,13 @@ import { DeadLetters } from "./dead_letters.js";
 
 /** @param {Route} route */
 export function Source({ name }) {
-  const path = `sources/${segment(name)}`;
+  const path = /** @type {const} */ (`sources/${segment(name)}`);
   const loaded = useQuery(`${path}/status`, FAST_MS);
   const status = loaded.data;
   return html`
     <${Page} title=${name} parent=${["sources", "Sources"]} intro=${status?.endpoint} actions=${connectorActions("source", name)}
       badge=${status && html`<span id="status">${stateBadge(loaded.error ? undefined : status.state)}</span>`}>
-      ${whenLoaded(loaded, () => html`
+      ${whenLoaded(loaded, (status) => html`
         ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
         ${figures([
           { label: "Published", value: number(status.published) },
@@ -27,6 +27,6 @@ export function Source({ name }) {
           { label: "Spool", value: bytes(status.spool_bytes) },
         ])}`)}
       <${DeadLetters} path=${path} count=${status?.dead} retryEffect="They are published with the source's current settings."
-        column=${["Key", (/** @type {Values} */ { record }) => code(record.key)]} />
+        column=${["Key", (/** @type {Api.SourceDeadLetter} */ { record }) => code(record.key)]} />
     <//>`;
 }

@@ -4,10 +4,10 @@ import { showDetails } from "../../ui/dialog.js";
 import { Notice } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 
-/** @type {(warnings?: Values[]) => Html} */
+/** @type {(warnings?: Api.ResourceWarning[]) => Html} */
 export const warningNotices = (warnings = []) => warnings.map(({ field, message }) => html`<${Notice} tone="warn">${field && `${field}: `}${message}<//>`);
 
-/** @type {(what: string, warnings?: Values[]) => void} */
+/** @type {(what: string, warnings?: Api.ResourceWarning[]) => void} */
 export function showSavedWarnings(what, warnings) {
   if (warnings?.length) showDetails(`Saved ${what} with warnings`, warningNotices(warnings));
 }

@@ -28,7 +28,7 @@ export function History({ params }) {
   const { topic, client_id, where } = params;
   // All pages of one search use the same start time.
   const from = useRef(0);
-  /** @type {Pages<Api.Recorded>} */
+  /** @type {Pages<Api.Record>} */
   const pages = usePages(JSON.stringify([params, useStore(changes), Boolean(setting)]), async (cursor, limit, signal) => {
     if (!setting) return { items: [], next: null };
     if (cursor === null) from.current = Date.now() - (Number(params.minutes) || 60) * 60_000;
@@ -36,7 +36,7 @@ export function History({ params }) {
     return { items: page.messages, next: page.next };
   }, ONCE);
   const configure = html`<${Button} needs="admin" onClick=${() => editResource("history", setting?.name)}>${setting ? "Settings" : "Turn on"}<//>`;
-  const intro = setting && `Oldest first. Recorded topics: ${setting.filters.join(", ") || "none"}`;
+  const intro = setting && `Oldest first. Recorded topics: ${setting.filters?.join(", ") || "none"}`;
   return html`
     <${Page} title="Message history" intro=${intro} actions=${settings.data && configure}>
       <${Card}>

@@ -13,11 +13,8 @@ const RECIPIENTS_SHOWN_MAX = 200;
 /** @type {Record<string, Tone>} */
 const TONES = { acknowledged: "good", sent: "good", dropped: "bad", refused: "bad", not_sent: "warn" };
 
-/** @typedef {{ client_id: string, result: string, reason: string | null, steps: Values[] }} Recipient */
-
 /** @param {Route} route */
 export function MessageTrace({ name: id, params }) {
-  /** @type {Loaded<{ message: Api.Recorded, recipients: Recipient[], unanswered: string[], incomplete: string[] }>} */
   const loaded = useQuery(`messages/${segment(id)}/trace${query({ client_id: params.client_id })}`, ONCE);
   const message = loaded.data?.message;
   return html`

@@ -57,6 +57,7 @@ export function PublishForm() {
     setResult("");
     if (values.format === "json" && !isJson(values.payload)) throw new Error("The payload is not valid JSON. Choose Text to send it anyway.");
     const data = decode(values.payload, values.format);
+    /** @type {Api.Properties} */
     const properties = {
       content_type: values.content_type || undefined,
       response_topic: values.response_topic || undefined,
@@ -66,6 +67,7 @@ export function PublishForm() {
       user_properties: parseProperties(values.user_properties),
     };
     const { topic, qos, retain, client_id } = values;
+    /** @type {Api.GivenMessage} */
     const body = { topic, qos: Number(qos), retain, client_id: client_id || undefined, payload_base64: toBase64(data), properties };
     const { matched } = await request("messages", { method: "POST", body });
     setResult(`Published ${bytes(data.length)} at ${time(Date.now())}.${matched ? "" : " No subscriber matched."}`);

@@ -12,7 +12,6 @@ import { pagedTable } from "../../ui/table.js";
 
 /** @param {Route} route */
 export function Retained({ params }) {
-  /** @type {Pages<Api.Message>} */
   const pages = useList("retained", { field: "retained", cursor: "cursor", params: { filter: params.filter, prefix: params.prefix }, intervalMs: ONCE });
   const filters = [{ name: "filter", label: "Topic filter", placeholder: "#" }, { name: "prefix", label: "Topic starts with" }];
   return html`

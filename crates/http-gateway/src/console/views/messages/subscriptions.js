@@ -29,7 +29,7 @@ export function Topics({ params }) {
     <//>`;
 }
 
-/** @param {{ members: Values[], more_members: boolean }} group */
+/** @param {Api.SharedGroup} group */
 function members({ members: all, more_members }) {
   return html`
     ${all.slice(0, MEMBERS_SHOWN_MAX).map(({ client_id, node, connected, lag }) => html`
@@ -39,7 +39,6 @@ function members({ members: all, more_members }) {
 
 /** @param {Route} route */
 export function SharedGroups({ params }) {
-  /** @type {Pages<{ group: string, filter: string, lag: number, members: Values[], more_members: boolean }>} */
   const pages = useList("shared-groups", { field: "shared_groups", params: { prefix: params.prefix } });
   return html`
     <${Page} title="Shared groups" intro="Each message goes to one member of a group. Lag counts the messages that wait.">

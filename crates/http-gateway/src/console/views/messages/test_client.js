@@ -14,7 +14,7 @@ import { PublishForm } from "./publish_form.js";
 /** Each subscription takes one of the browser's six connections to the node. */
 const SUBSCRIPTIONS_MAX = 3;
 
-/** @param {{ filter: string, qos: string, onMessage: (message: Api.Message) => void, onRemove: () => void }} props */
+/** @param {{ filter: string, qos: string, onMessage: (message: Api.MessageLine) => void, onRemove: () => void }} props */
 function Subscription({ filter, qos, onMessage, onRemove }) {
   const status = useStream(`subscribe${query({ filter, qos })}`, onMessage);
   return html`
@@ -29,7 +29,7 @@ export function TestClient({ params }) {
   const [values, setValues] = useState(/** @type {Values} */ ({ filter: params.filter, qos: "1" }));
   const [subscriptions, setSubscriptions] = useState(/** @type {Values[]} */ ([]));
   const [format, setFormat] = useState("text");
-  /** @type {Log<Api.Message & { at: number }>} */
+  /** @type {Log<Api.MessageLine>} */
   const log = useLog();
   const without = (/** @type {string} */ filter) => subscriptions.filter((other) => other.filter !== filter);
   const subscribe = (/** @type {Event} */ event) => {
