@@ -94,3 +94,21 @@ impl From<GivenCertificateFields> for stored::CertificateFields {
         }
     }
 }
+
+impl TryFrom<Policy> for stored::Policy {
+    type Error = stored::PolicyError;
+
+    fn try_from(policy: Policy) -> Result<Self, Self::Error> {
+        Ok(Self {
+            name: policy.name,
+            effect: policy.effect.into(),
+            actions: policy.actions.into_iter().map(Into::into).collect(),
+            resources: policy.resources,
+            client_id: policy.client_id,
+            username: policy.username,
+            ip: policy.ip,
+            qos: policy.qos,
+            retain: policy.retain.try_into()?,
+        })
+    }
+}

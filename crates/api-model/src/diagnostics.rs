@@ -124,3 +124,11 @@ pub struct Notice {
     pub notice: String,
     pub message: String,
 }
+
+/// One line of a packet trace.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum PacketTraceLine {
+    Notice(Notice),
+    Packet(Box<PacketLine>),
+}

@@ -69,3 +69,13 @@ pub struct TraceStep {
     pub event: String,
     pub reason: Option<String>,
 }
+
+/// The main fields of an item of [`Connections::events`].
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct RecordedEvent {
+    pub timestamp: Option<u64>,
+    pub event: Option<String>,
+    pub node: Option<String>,
+    pub peername: Option<String>,
+    pub reason: Option<String>,
+}

@@ -21,6 +21,7 @@ mod cluster;
 #[cfg(test)]
 mod compatibility_test;
 mod conversions;
+mod data_plane;
 mod diagnostics;
 mod explain;
 mod history;
@@ -45,6 +46,7 @@ pub use block_rules::*;
 pub use certificates::*;
 pub use clients::*;
 pub use cluster::*;
+pub use data_plane::*;
 pub use diagnostics::*;
 pub use explain::*;
 pub use history::*;

@@ -21,3 +21,10 @@ pub struct Problem {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub may_have_happened: Option<bool>,
 }
+
+/// The fields of a [`Problem`] that a command reports. A proxy or another product may omit either.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct ProblemSummary {
+    pub code: Option<String>,
+    pub detail: Option<String>,
+}

@@ -2,8 +2,8 @@
 
 use crate::users::{column, report_unused_columns, rows};
 use crate::{Files, Location, Report, TextFile};
+use rollcall_api_model::{CertificateState, GivenCertificate};
 use rollcall_text_files::{Pem, Table, spreadsheet_artifact};
-use serde_json::{Value, json};
 use std::path::Path;
 
 const FILE_COLUMNS: &[&str] = &["certificatefile", "certfile", "certificate", "file"];
@@ -11,7 +11,7 @@ const FILE_COLUMNS: &[&str] = &["certificatefile", "certfile", "certificate", "f
 pub struct Certificate {
     pub at: Location,
     /// The body of the registration request.
-    pub body: Value,
+    pub body: GivenCertificate,
 }
 
 /// Reads a list with the columns `certificate_file`, and optionally `client_id` and `state`. Paths are relative to the
@@ -38,19 +38,22 @@ pub fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<Vec<C
     Ok(certificates)
 }
 
-fn registration(files: &dyn Files, path: &Path, client_id: &str, state: &str) -> Result<Value, String> {
+fn registration(files: &dyn Files, path: &Path, client_id: &str, state: &str) -> Result<GivenCertificate, String> {
     if let Some(problem) = spreadsheet_artifact(client_id) {
         return Err(format!("the client id {client_id:?} {problem}"));
     }
-    let state = if state.is_empty() { "ACTIVE".to_owned() } else { state.to_ascii_uppercase() };
-    if !["ACTIVE", "INACTIVE", "REVOKED"].contains(&state.as_str()) {
-        return Err("the state must be active, inactive or revoked".to_owned());
-    }
-    let mut body = json!({"certificate": read_certificates(files, path)?, "state": state});
-    if !client_id.is_empty() {
-        body["client_id"] = client_id.into();
-    }
-    Ok(body)
+    let state = match state.to_ascii_uppercase().as_str() {
+        "" | "ACTIVE" => CertificateState::Active,
+        "INACTIVE" => CertificateState::Inactive,
+        "REVOKED" => CertificateState::Revoked,
+        _ => return Err("the state must be active, inactive or revoked".to_owned()),
+    };
+    Ok(GivenCertificate {
+        certificate: read_certificates(files, path)?,
+        client_id: (!client_id.is_empty()).then(|| client_id.to_owned()),
+        state: Some(state),
+        dry_run: false,
+    })
 }
 
 pub(crate) fn read_pem(files: &dyn Files, path: &Path) -> Result<Pem, String> {
@@ -67,6 +70,7 @@ pub(crate) fn read_certificates(files: &dyn Files, path: &Path) -> Result<String
 mod tests {
     use super::*;
     use crate::testing::MemoryFiles;
+    use serde_json::json;
 
     #[test]
     fn rows_become_registrations_and_an_unknown_state_is_not_activated() {
@@ -74,7 +78,7 @@ mod tests {
         let list = "Certificate file;Client ID;State\na.pem;car;revoked\na.pem;;lost\nb.pem;;\n";
         let (files, mut report) = (MemoryFiles(&[("d/list.csv", list), ("d/a.pem", pem)]), Report::default());
         let certificates = read(&files, Path::new("d/list.csv"), &mut report).unwrap();
-        let bodies: Vec<_> = certificates.into_iter().map(|certificate| certificate.body).collect();
+        let bodies: Vec<_> = certificates.into_iter().map(|certificate| json!(certificate.body)).collect();
         assert_eq!(bodies, [json!({"certificate": pem, "client_id": "car", "state": "REVOKED"})]);
         assert_eq!(report.findings().iter().map(|finding| finding.at.line).collect::<Vec<_>>(), [Some(3), Some(4)]);
     }

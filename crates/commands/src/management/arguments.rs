@@ -2,6 +2,7 @@
 
 use crate::context::HttpLoginArguments;
 use clap::{Args, Subcommand, ValueEnum};
+use rollcall_api_model::Role;
 use std::{net::IpAddr, path::PathBuf};
 
 #[derive(Args, Debug)]
@@ -294,13 +295,12 @@ pub(crate) enum UserRole {
 }
 
 impl UserRole {
-    /// Returns the role's name in the management API.
-    pub(crate) fn name(self) -> &'static str {
+    pub(crate) fn to_model(self) -> Role {
         match self {
-            UserRole::Client => "client",
-            UserRole::Viewer => "viewer",
-            UserRole::Operator => "operator",
-            UserRole::Admin => "admin",
+            UserRole::Client => Role::Client,
+            UserRole::Viewer => Role::Viewer,
+            UserRole::Operator => Role::Operator,
+            UserRole::Admin => Role::Admin,
         }
     }
 }

@@ -1,22 +1,20 @@
 //! Implements `rollcall audit`, which lists the audit log.
 
-use super::{
-    arguments::ManagementArguments,
-    history::time,
-    listing::{Listing, cells},
-};
+use super::{arguments::ManagementArguments, listing::Listing, table::cells};
+use crate::utc::utc;
 use clap::Args;
+use rollcall_api_model::{AuditPage, AuditRecord};
 use rollcall_terminal::failure::Failure;
 
-const AUDIT: Listing = Listing {
+const AUDIT: Listing<AuditPage> = Listing {
     path: "audit",
-    items: "audit",
-    cursor_field: "next",
+    next: |page| page.next.map(|number| number.to_string()),
+    unanswered: |_| &[],
     cursor_parameter: "before",
     header: &["time", "number", "user", "address", "node", "action", "object", "detail"],
     row: |record| {
-        let fields = ["number", "by", "source", "node", "action", "object", "detail"];
-        [vec![time(&record["at"])], cells(record, &fields)].concat()
+        let AuditRecord { at, number, by, source, node, action, object, detail } = record;
+        cells(&[&utc(*at), number, by, source, node, action, object, detail])
     },
 };
 

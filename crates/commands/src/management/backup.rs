@@ -6,9 +6,9 @@ use super::{
 };
 use crate::partial_file::PartialFile;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use rollcall_api_model::Restored;
 use rollcall_backup::{BackupHeader, BackupPart, BackupReader};
 use rollcall_terminal::{failure::Failure, output};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
     fs::File,
@@ -109,24 +109,6 @@ fn copy_and_verify(from: &mut impl Read, to: &mut impl Write) -> Result<Verified
     Ok(VerifiedBackup { header, bytes })
 }
 
-#[derive(Serialize, Deserialize)]
-struct RestoreSummary {
-    backup: String,
-    cluster: String,
-    accounts: u64,
-    clients: u64,
-    messages: u64,
-    /// The number of sessions. Older releases omit this field.
-    #[serde(default)]
-    sessions: u64,
-    #[serde(default)]
-    queued_messages: u64,
-    #[serde(default)]
-    device_identities: u64,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
-
 /// Verifies a backup and restores it into an empty cluster.
 pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let path = &arguments.file;
@@ -144,9 +126,9 @@ pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let body = progress.wrap_read(open()?);
     let answer = api.post_file(target, checked.bytes, SendBody::from_owned_reader(body));
     progress.finish_and_clear();
-    let restored: RestoreSummary = serde_json::from_slice(&answer?)
+    let restored: Restored = serde_json::from_slice(&answer?)
         .map_err(|_| Failure::new("unexpected response; check that --url is a node's admin address"))?;
-    let RestoreSummary {
+    let Restored {
         backup,
         cluster,
         accounts,

@@ -3,16 +3,18 @@
 use super::{
     Api, Method,
     arguments::{ListArguments, ManagementArguments},
-    history::{parse_duration_ms, time},
-    listing::{self, cells, items},
+    history::parse_duration_ms,
+    received::Received,
+    table::{cells, table, time},
 };
 use clap::{ArgGroup, Args, Subcommand};
+use rollcall_api_model::{BlockKind, BlockRule, BlockRules, GivenBlockRule};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 const HEADER: [&str; 6] = ["name", "kind", "include", "excludes", "remark", "expires"];
 
@@ -63,13 +65,11 @@ pub struct AddArguments {
 pub fn run(command: &BlockRulesCommand) -> Result<(), Failure> {
     match command {
         BlockRulesCommand::List(ListArguments { api }) => {
-            let response: Value = Api::new(api)?.read("block-rules")?;
-            let rules = items(&response["block_rules"]);
+            let list: Received<BlockRules> = Api::new(api)?.read("block-rules")?;
             if api.json {
-                return output::json_list("block_rules", rules, api.json_lines);
+                return list.print_json(api.json_lines);
             }
-            let row = |rule: &Value| [cells(rule, &HEADER[..5]), vec![time(&rule["expires_at"])]].concat();
-            output::print(listing::table(&HEADER, rules, row))
+            output::print(table(&HEADER, &list.body.block_rules, row))
         }
         BlockRulesCommand::Add(arguments) => add(arguments),
         BlockRulesCommand::Remove(RuleArguments { name, api }) => {
@@ -80,6 +80,10 @@ pub fn run(command: &BlockRulesCommand) -> Result<(), Failure> {
     }
 }
 
+fn row(rule: &BlockRule) -> Vec<String> {
+    cells(&[&rule.name, &rule.kind, &rule.include, &rule.excludes.join(","), &rule.remark, &time(rule.expires_at)])
+}
+
 fn path(name: &str) -> String {
     format!("block-rules/{}", encode_segment(name))
 }
@@ -87,16 +91,18 @@ fn path(name: &str) -> String {
 fn add(arguments: &AddArguments) -> Result<(), Failure> {
     let RuleArguments { name, api } = &arguments.rule;
     let (kind, include) = match (&arguments.client_id, &arguments.username) {
-        (Some(_), _) => ("client_id", &arguments.client_id),
-        (_, Some(_)) => ("username", &arguments.username),
-        _ => ("address", &arguments.address),
+        (Some(_), _) => (BlockKind::ClientId, &arguments.client_id),
+        (_, Some(_)) => (BlockKind::Username, &arguments.username),
+        _ => (BlockKind::Address, &arguments.address),
     };
-    let body = json!({
-        "kind": kind,
-        "include": include,
-        "excludes": arguments.exclude,
-        "expires_in_s": arguments.expires_in.map(|ms| ms / 1000),
-        "remark": arguments.remark.as_deref().unwrap_or_default(),
+    let body = json!(GivenBlockRule {
+        name: None,
+        kind,
+        include: include.clone().unwrap_or_default(),
+        excludes: arguments.exclude.clone(),
+        expires_at: None,
+        expires_in_s: arguments.expires_in.map(|ms| ms / 1000),
+        remark: arguments.remark.clone().unwrap_or_default()
     });
     // Replacing a rule would silently unblock the clients that it matches.
     let sent = Api::new(api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());

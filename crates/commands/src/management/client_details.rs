@@ -3,18 +3,17 @@
 use super::{
     Api,
     arguments::SessionArguments,
-    clients::protocol,
-    history::{cell, time},
-    listing::{cells, items, table},
+    received::Received,
     sessions, subscriptions,
+    table::{cells, optional, protocol, table, time},
 };
-use crate::payload;
+use crate::{payload, utc::utc};
+use rollcall_api_model::{ClientDetails, Finding};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::Value;
 
 const UNKNOWN: &str = "unknown";
 
@@ -23,11 +22,11 @@ pub(super) fn show(SessionArguments { id, api }: &SessionArguments) -> Result<()
         return Err(Failure::new("the client id must not be empty"));
     }
     let path = format!("clients/{}/details", encode_segment(id));
-    let mut details = Value::Object(Api::new(api)?.read(&path)?);
+    let Received::<ClientDetails> { body: details, mut json } = Api::new(api)?.read(&path)?;
     let status = status(&details);
     if api.json {
-        details["status"] = status.into();
-        output::json(&details)?;
+        json["status"] = status.into();
+        output::json(json)?;
     } else {
         output::print(report(&details))?;
     }
@@ -37,118 +36,122 @@ pub(super) fn show(SessionArguments { id, api }: &SessionArguments) -> Result<()
     }
 }
 
-fn status(details: &Value) -> &'static str {
-    if items(&details["unavailable"]).iter().any(|part| part == "presence") {
+fn status(details: &ClientDetails) -> &'static str {
+    if details.unavailable.iter().any(|part| part == "presence") {
         UNKNOWN
-    } else if details["presence"]["online"] == true {
+    } else if details.presence.as_ref().is_some_and(|presence| presence.client.online) {
         "online"
     } else {
         "offline"
     }
 }
 
-fn report(details: &Value) -> String {
+fn report(details: &ClientDetails) -> String {
     let mut sections = vec![findings(details), summary(details)];
-    let mut add = |title: &str, list: &[Value], format: &dyn Fn(&[Value]) -> String| {
-        if !list.is_empty() {
-            sections.push(format!("{title}\n{}", format(list)));
-        }
-    };
-    add("Subscriptions", items(&details["subscriptions"]), &subscriptions::table);
-    add("Queue", items(&details["queue"]["messages"]), &|_| sessions::queue_table(&details["queue"]));
-    add("Rejections", items(&details["refusals"]), &|list| {
-        table(&["last", "times", "action", "address", "node", "why"], list, |refusal| {
-            [vec![time(&refusal["at"])], cells(refusal, &["times", "action", "address", "node", "why"])].concat()
-        })
-    });
-    add("Recent connections", items(&details["connections"]), &|list| {
-        table(&["connected", "disconnected", "node", "address", "reason"], list, |connection| {
-            let times = vec![time(&connection["connected_at"]), time(&connection["disconnected_at"])];
-            [times, cells(connection, &["node", "address", "reason"])].concat()
-        })
-    });
+    if !details.subscriptions.is_empty() {
+        sections.push(format!("Subscriptions\n{}", subscriptions::subscription_table(&details.subscriptions)));
+    }
+    if let Some(queue) = details.queue.as_ref().filter(|queue| !queue.messages.is_empty()) {
+        sections.push(format!("Queue\n{}", sessions::queue_table(queue)));
+    }
+    if !details.refusals.is_empty() {
+        let text = table(&["last", "times", "action", "address", "node", "why"], &details.refusals, |refusal| {
+            cells(&[&utc(refusal.at), &refusal.times, &refusal.action, &refusal.address, &refusal.node, &refusal.why])
+        });
+        sections.push(format!("Rejections\n{text}"));
+    }
+    if !details.connections.is_empty() {
+        let text = table(&["connected", "disconnected", "node", "address", "reason"], &details.connections, |recent| {
+            let reason = optional(recent.reason.as_ref());
+            cells(&[&utc(recent.connected_at), &time(recent.disconnected_at), &recent.node, &recent.address, &reason])
+        });
+        sections.push(format!("Recent connections\n{text}"));
+    }
     sections.join("\n")
 }
 
-fn findings(details: &Value) -> String {
-    let (findings, unavailable) = (items(&details["findings"]), items(&details["unavailable"]));
+fn findings(details: &ClientDetails) -> String {
+    let (findings, unavailable) = (details.findings.as_slice(), &details.unavailable);
     let mut text = match findings {
         [] if !unavailable.is_empty() => String::new(),
-        [] if details["presence"].is_null() && details["session"].is_null() => {
+        [] if details.presence.is_none() && details.session.is_none() => {
             "There is no record of this client id. Client ids are case-sensitive.\n".to_owned()
         }
         [] => "No problems found.\n".to_owned(),
         _ => {
-            let row = |finding: &Value| [vec![time(&finding["at"])], cells(finding, &["cause", "message"])].concat();
+            let row = |finding: &Finding| cells(&[&time(finding.at), &finding.cause, &finding.message]);
             format!("Findings\n{}", table(&["time", "cause", "message"], findings, row))
         }
     };
     if !unavailable.is_empty() {
-        let parts = unavailable.iter().map(cell).collect::<Vec<_>>().join(", ");
+        let parts = unavailable.join(", ");
         text.push_str(&format!("This report is incomplete. These parts or nodes are missing: {}\n", printable(&parts)));
     }
     text
 }
 
-fn summary(details: &Value) -> String {
-    let [presence, connection, session, will] =
-        ["presence", "connection", "session", "will"].map(|part| &details[part]);
-    // The open connection is more recent than the presence record, which also covers offline clients.
-    let latest = |field: &str| if connection[field].is_null() { &presence[field] } else { &connection[field] };
-    let mut rows = vec![vec!["client".to_owned(), cell(&details["client_id"])]];
-    let mut add = |name: &str, source: &Value, format: &dyn Fn(&Value) -> String| {
-        if !source.is_null() {
-            rows.push(vec![name.to_owned(), format(source)]);
-        }
-    };
-    add("status", details, &|_| match (status(details), presence["since"].is_null()) {
+fn summary(details: &ClientDetails) -> String {
+    let client = details.presence.as_ref().map(|presence| presence.client.clone()).unwrap_or_default();
+    let (open, session, will) = (details.connection.as_ref(), details.session.as_ref(), details.will.as_ref());
+    let state = match (status(details), client.since) {
         (UNKNOWN, _) => UNKNOWN.to_owned(),
-        ("offline", true) => "offline (no connection is recorded)".to_owned(),
-        (status, _) => format!("{status} since {}", time(&presence["since"])),
+        ("offline", None) => "offline (no connection is recorded)".to_owned(),
+        (status, since) => format!("{status} since {}", time(since)),
+    };
+    let session_text = session.map(|session| {
+        let dropped = optional(session.dropped_messages);
+        format!("persistent, {} queued ({} bytes), {dropped} dropped", session.queued_messages, session.queued_bytes)
     });
-    add("node", latest("node"), &cell);
-    add("address", &connection["address"], &cell);
-    add("user", latest("username"), &cell);
-    add("protocol", latest("protocol_version"), &protocol);
-    add("keep-alive", latest("keep_alive"), &|seconds| format!("{seconds} s"));
-    add("in flight", &connection["in_flight"], &cell);
-    add("last disconnect", &presence["last_disconnect"], &|last| {
-        format!("{} ({})", time(&last["at"]), cell(&last["reason"]))
-    });
-    add("session", session, &|session| {
-        let [queued, bytes, dropped] =
-            ["queued_messages", "queued_bytes", "dropped_messages"].map(|field| cell(&session[field]));
-        format!("persistent, {queued} queued ({bytes} bytes), {dropped} dropped")
-    });
-    add("session expires", &session["expires_in_ms"], &|ms| {
-        format!("in {} s", ms.as_u64().unwrap_or_default().div_ceil(1000))
-    });
-    add("will", will, &|will| format!("{} (QoS {}): {}", cell(&will["topic"]), will["qos"], payload::preview(will)));
-    add("will due", &will["due_at"], &time);
+    let expires_in_ms = session.and_then(|session| session.expires_in_ms);
+    let will_text = will
+        .map(|will| format!("{} (QoS {}): {}", will.message.topic, will.message.qos, payload::preview(&will.message)));
+    // The open connection is more recent than the presence record, which also covers offline clients.
+    let fields = [
+        ("client", Some(details.client_id.clone())),
+        ("status", Some(state)),
+        ("node", open.map(|open| open.node.clone()).or(client.node)),
+        ("address", open.map(|open| open.address.clone())),
+        ("user", open.map(|open| open.username.clone()).or(client.username)),
+        ("protocol", open.map(|open| open.protocol_version).or(client.protocol_version).map(protocol)),
+        ("keep-alive", open.map(|open| open.keep_alive).or(client.keep_alive).map(|seconds| format!("{seconds} s"))),
+        ("in flight", open.map(|open| open.in_flight.to_string())),
+        ("last disconnect", client.last_disconnect.map(|last| format!("{} ({})", utc(last.at), last.reason))),
+        ("session", session_text),
+        ("session expires", expires_in_ms.map(|ms| format!("in {} s", ms.div_ceil(1000)))),
+        ("will", will_text),
+        ("will due", will.and_then(|will| will.due_at).map(utc)),
+    ];
+    let rows: Vec<_> = fields.into_iter().filter_map(|(name, value)| Some(vec![name.to_owned(), value?])).collect();
     output::table(&["", ""], &rows, &mut Vec::new(), false)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use rollcall_api_model::{Client, ClientPresence};
+
+    fn without(parts: &[&str]) -> ClientDetails {
+        let unavailable = parts.iter().map(ToString::to_string).collect();
+        ClientDetails { client_id: "a".to_owned(), unavailable, ..ClientDetails::default() }
+    }
 
     #[test]
     fn an_undetermined_status_is_never_offline() {
-        let details = json!({"client_id": "a", "presence": null, "unavailable": ["presence", "n3"]});
+        let details = without(&["presence", "n3"]);
         let text = report(&details);
         assert!(text.contains("status  unknown") && !text.contains("offline"), "{text}");
         assert!(text.contains("are missing: presence, n3") && !text.contains("No problems"), "{text}");
-        assert_eq!(status(&json!({"presence": null, "unavailable": ["n3"]})), "offline");
+        assert_eq!(status(&without(&["n3"])), "offline");
     }
 
     #[test]
     fn findings_come_first_and_are_escaped() {
-        let text = report(&json!({
-            "client_id": "a",
-            "presence": {"online": true, "since": 0},
-            "findings": [{"cause": "new_cause", "message": "x\ny", "at": null}],
-        }));
+        let client = Client { online: true, since: Some(0), ..Client::default() };
+        let text = report(&ClientDetails {
+            presence: Some(ClientPresence { client, ..ClientPresence::default() }),
+            findings: vec![Finding { cause: "new_cause".to_owned(), message: "x\ny".to_owned(), at: None }],
+            ..without(&[])
+        });
         assert!(text.starts_with("Findings\ntime  cause      message\n-     new_cause  x\\u{a}y\n"), "{text}");
         assert!(text.contains("online since 1970"), "{text}");
     }

@@ -4,25 +4,20 @@ use super::{
     Api,
     arguments::{ClientsArguments, ClientsCommand, KickArguments},
     client_details,
+    received::Received,
+    table::{optional, protocol, time},
 };
-use crate::utc::utc;
+use rollcall_api_model::{ClientPage, ListedClient};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// The number of clients per request.
 const PAGE_SIZE: u64 = 1000;
 const HEADER: [&str; 6] = ["client", "state", "node", "account", "protocol", "since"];
-
-#[derive(Deserialize)]
-struct Page {
-    clients: Vec<Value>,
-    cursor: Option<String>,
-}
 
 pub fn run(arguments: &ClientsArguments) -> Result<(), Failure> {
     match &arguments.command {
@@ -47,18 +42,17 @@ fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
     let mut left = arguments.limit.unwrap_or(u64::MAX);
     let (mut cursor, mut widths, mut with_header) = (String::new(), Vec::new(), true);
     while left > 0 {
-        let page: Page = api.read(&format!("clients?limit={}{filters}{cursor}", PAGE_SIZE.min(left)))?;
-        left -= u64::try_from(page.clients.len()).unwrap_or(u64::MAX).min(left);
+        let page: Received<ClientPage> =
+            api.read(&format!("clients?limit={}{filters}{cursor}", PAGE_SIZE.min(left)))?;
+        left -= u64::try_from(page.body.clients.len()).unwrap_or(u64::MAX).min(left);
         if arguments.api.json {
-            for client in &page.clients {
-                output::json(client)?;
-            }
+            page.print_json_lines()?;
         } else {
-            let rows: Vec<Vec<String>> = page.clients.iter().map(row).collect();
+            let rows: Vec<Vec<String>> = page.body.clients.iter().map(row).collect();
             output::print(output::table(&HEADER, &rows, &mut widths, with_header))?;
             with_header = false;
         }
-        match page.cursor {
+        match page.body.cursor {
             Some(next) => cursor = format!("&cursor={}", encode_segment(&next)),
             None => break,
         }
@@ -66,26 +60,16 @@ fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-fn row(client: &Value) -> Vec<String> {
-    let text = |name: &str| match &client[name] {
-        Value::String(text) => text.clone(),
-        Value::Null => "-".to_owned(),
-        other => other.to_string(),
-    };
-    let protocol = protocol(&client["protocol_version"]);
-    let state = if client["online"] == true { "online" } else { "offline" };
-    let since = client["since"].as_u64().map_or_else(|| "-".to_owned(), utc);
-    vec![text("client_id"), state.to_owned(), text("node"), text("username"), protocol, since]
-}
-
-/// Returns the MQTT version for the protocol level of a CONNECT.
-pub(super) fn protocol(level: &Value) -> String {
-    match level.as_u64() {
-        Some(3) => "3.1".to_owned(),
-        Some(4) => "3.1.1".to_owned(),
-        Some(level) => level.to_string(),
-        None => "-".to_owned(),
-    }
+fn row(ListedClient { client, .. }: &ListedClient) -> Vec<String> {
+    let state = if client.online { "online" } else { "offline" };
+    vec![
+        client.client_id.clone(),
+        state.to_owned(),
+        optional(client.node.as_ref()),
+        optional(client.username.as_ref()),
+        optional(client.protocol_version.map(protocol)),
+        time(client.since),
+    ]
 }
 
 /// Disconnects a client and optionally deletes its session.

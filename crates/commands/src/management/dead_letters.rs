@@ -1,19 +1,20 @@
 //! Lists, retries and deletes the dead letters of a sink or source.
 
-use super::{Api, Method, arguments::ManagementArguments, history};
+use super::{
+    Api, Method,
+    arguments::ManagementArguments,
+    history,
+    received::{List, Received},
+    table::{optional, table},
+};
+use crate::utc::utc;
+use rollcall_api_model::{self as model, ClearedDeadLetters, DeadLetter, SourceDeadLetter};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
-
-#[derive(Deserialize)]
-struct Cleared {
-    count: u64,
-    remaining: u64,
-}
+use serde_json::json;
 
 pub(super) struct DeadLetters<'a> {
     /// `sinks` or `sources`.
@@ -27,21 +28,28 @@ impl DeadLetters<'_> {
         format!("{}/{}/dead-letters", self.kind, encode_segment(self.name))
     }
 
-    /// Each column is a heading and a field of the record.
-    pub(super) fn list(&self, limit: usize, columns: &[(&str, &str)]) -> Result<(), Failure> {
-        let (letters, _) =
-            history::read_pages(&Api::new(self.api)?, &format!("{}?", self.path()), "dead_letters", limit)?;
+    pub(super) fn list_of_sink(&self, limit: usize) -> Result<(), Failure> {
+        let header = ["failed", "id", "client", "topic", "reason"];
+        self.list::<model::DeadLetters>(limit, |page| page.next.as_deref(), &header, sink_row)
+    }
+
+    pub(super) fn list_of_source(&self, limit: usize) -> Result<(), Failure> {
+        let header = ["failed", "topic", "key", "partition", "offset", "reason"];
+        self.list::<model::SourceDeadLetters>(limit, |page| page.next.as_deref(), &header, source_row)
+    }
+
+    fn list<L: List>(
+        &self,
+        limit: usize,
+        next: fn(&L) -> Option<&str>,
+        header: &[&str],
+        row: fn(&L::Item) -> Vec<String>,
+    ) -> Result<(), Failure> {
+        let pages = history::read_pages(&Api::new(self.api)?, &format!("{}?", self.path()), limit, next)?;
         if self.api.json {
-            return letters.iter().try_for_each(output::json);
+            return pages.iter().try_for_each(Received::print_json_lines);
         }
-        let row = |letter: &Value| -> Vec<String> {
-            let fields = columns.iter().map(|(_, field)| &letter["record"][*field]).chain([&letter["reason"]]);
-            [history::time(&letter["failed_at"])].into_iter().chain(fields.map(history::cell)).collect()
-        };
-        let rows: Vec<_> = letters.iter().map(row).collect();
-        let headings = columns.iter().map(|(heading, _)| *heading);
-        let header: Vec<&str> = ["failed"].into_iter().chain(headings).chain(["reason"]).collect();
-        output::print(output::table(&header, &rows, &mut Vec::new(), true))
+        output::print(table(header, pages.iter().flat_map(|page| page.body.items()), row))
     }
 
     pub(super) fn retry(&self) -> Result<(), Failure> {
@@ -57,7 +65,7 @@ impl DeadLetters<'_> {
         let (api, path) = (Api::new(self.api)?, self.path());
         let (mut count, mut wanted) = (0, None);
         loop {
-            let cleared: Cleared =
+            let cleared: ClearedDeadLetters =
                 serde_json::from_slice(&request(&api, &path)?).map_err(|error| Failure::new(error.to_string()))?;
             count += cleared.count;
             if count >= *wanted.get_or_insert(count + cleared.remaining) || cleared.count == 0 {
@@ -66,4 +74,20 @@ impl DeadLetters<'_> {
             }
         }
     }
+}
+
+fn sink_row(letter: &DeadLetter) -> Vec<String> {
+    let record = letter.record.as_ref();
+    vec![
+        utc(letter.failed_at),
+        optional(record.map(|record| &record.id)),
+        optional(record.map(|record| &record.client_id)),
+        optional(record.map(|record| &record.message.topic)),
+        letter.reason.clone(),
+    ]
+}
+
+fn source_row(SourceDeadLetter { failed_at, reason, record, .. }: &SourceDeadLetter) -> Vec<String> {
+    let (partition, offset) = (optional(record.partition), optional(record.offset));
+    vec![utc(*failed_at), record.message.topic.clone(), record.key.clone(), partition, offset, reason.clone()]
 }

@@ -1,10 +1,17 @@
 //! Implements `rollcall history`, which searches recorded messages and connections.
 
-use super::{Api, arguments::ManagementArguments};
+use super::{
+    Api,
+    arguments::ManagementArguments,
+    received::{List, Received},
+    table::{optional, table, time},
+};
 use crate::utc::utc;
 use clap::{Args, Subcommand};
+use rollcall_api_model::{Connections, Messages, Recipient, Record, RecordedEvent, Trace};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{failure::Failure, output};
+use serde::Deserialize;
 use serde_json::Value;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -99,7 +106,8 @@ pub fn run(command: &HistoryCommand) -> Result<(), Failure> {
     match command {
         HistoryCommand::Messages(arguments) => messages(arguments),
         HistoryCommand::Message(MessageArguments { id, api }) => {
-            let message: Value = Api::new(api)?.read(&format!("messages/{}", encode_segment(id)))?;
+            let Received::<Record> { json: message, .. } =
+                Api::new(api)?.read(&format!("messages/{}", encode_segment(id)))?;
             output::json(if api.json { message.to_string() } else { format!("{message:#}") })
         }
         HistoryCommand::Trace(arguments) => trace(arguments),
@@ -107,35 +115,26 @@ pub fn run(command: &HistoryCommand) -> Result<(), Failure> {
     }
 }
 
-/// Follows the cursors of a list until it has `limit` items. Also returns the first page's other fields. `path` ends with
-/// `?` or `&`.
-pub(super) fn read_pages(api: &Api, path: &str, list: &str, limit: usize) -> Result<(Vec<Value>, Value), Failure> {
-    let (mut items, mut first, mut cursor) = (Vec::new(), None, String::new());
-    while items.len() < limit {
-        let mut page: Value =
-            api.read(&format!("{path}{cursor}limit={}", (limit - items.len()).min(PAGE_ITEMS_MAX)))?;
-        items.append(page[list].as_array_mut().unwrap_or(&mut Vec::new()));
-        let next = page["next"].as_str().map(|next| format!("cursor={}&", encode_segment(next)));
-        first.get_or_insert(page);
-        match next {
-            Some(next) => cursor = next,
-            None => return Ok((items, first.unwrap_or_default())),
+/// Follows the cursors of a list until it has `limit` items. `path` ends with `?` or `&`.
+pub(super) fn read_pages<L: List>(
+    api: &Api,
+    path: &str,
+    limit: usize,
+    next: fn(&L) -> Option<&str>,
+) -> Result<Vec<Received<L>>, Failure> {
+    let (mut pages, mut left, mut cursor) = (Vec::new(), limit, String::new());
+    while left > 0 {
+        let page: Received<L> = api.read(&format!("{path}{cursor}limit={}", left.min(PAGE_ITEMS_MAX)))?;
+        left = left.saturating_sub(page.body.items().len());
+        let following = next(&page.body).map(|next| format!("cursor={}&", encode_segment(next)));
+        pages.push(page);
+        match following {
+            Some(following) => cursor = following,
+            None => return Ok(pages),
         }
     }
     output::print_stderr(format_args!("only the oldest {limit} are listed; see --limit"));
-    Ok((items, first.unwrap_or_default()))
-}
-
-pub(super) fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
-}
-
-pub(super) fn time(unix_ms: &Value) -> String {
-    unix_ms.as_u64().map_or_else(|| "-".to_owned(), utc)
+    Ok(pages)
 }
 
 fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesArguments) -> Result<(), Failure> {
@@ -144,58 +143,57 @@ fn messages(MessagesArguments { topic, client_id, condition, range }: &MessagesA
         .iter()
         .filter_map(|(name, value)| Some(format!("{name}={}&", encode_segment(value.as_ref()?))))
         .collect();
-    let (messages, _) =
-        read_pages(&Api::new(&range.api)?, &format!("messages?{query}{}", range.parameter()), "messages", range.limit)?;
+    let path = format!("messages?{query}{}", range.parameter());
+    let pages = read_pages::<Messages>(&Api::new(&range.api)?, &path, range.limit, |page| page.next.as_deref())?;
     if range.api.json {
-        return messages.iter().try_for_each(output::json);
+        return pages.iter().try_for_each(Received::print_json_lines);
     }
-    let row = |message: &Value| {
-        let mut payload = message["payload"].as_str().unwrap_or("(binary)").to_owned();
+    let row = |Record { at, id, client_id, message, .. }: &Record| {
+        let mut payload = message.payload.as_deref().unwrap_or("(binary)").to_owned();
         if let Some((end, _)) = payload.char_indices().nth(PREVIEW_CHARS_MAX) {
             payload.replace_range(end.., "…");
         }
-        let fields = ["id", "client_id", "topic", "qos"].map(|field| cell(&message[field]));
-        [time(&message["at"])].into_iter().chain(fields).chain([payload]).collect()
+        vec![utc(*at), id.clone(), client_id.clone(), message.topic.clone(), message.qos.to_string(), payload]
     };
-    let rows: Vec<_> = messages.iter().map(row).collect();
-    output::print(output::table(&["time", "id", "client", "topic", "qos", "payload"], &rows, &mut Vec::new(), true))
+    let records = pages.iter().flat_map(|page| &page.body.messages);
+    output::print(table(&["time", "id", "client", "topic", "qos", "payload"], records, row))
 }
 
 fn trace(TraceArguments { message, client_id }: &TraceArguments) -> Result<(), Failure> {
     let query = client_id.as_ref().map(|id| format!("?client_id={}", encode_segment(id))).unwrap_or_default();
-    let trace: Value =
+    let Received::<Trace> { body: trace, json } =
         Api::new(&message.api)?.read(&format!("messages/{}/trace{query}", encode_segment(&message.id)))?;
     if message.api.json {
-        return output::json(trace);
+        return output::json(json);
     }
-    let list = |field: &str| trace[field].as_array().into_iter().flatten();
-    for (field, warning) in [("unanswered", "did not respond"), ("incomplete", "may have forgotten or omitted steps")] {
-        list(field).for_each(|node| output::print_stderr(format_args!("{} {warning}", output::printable(&cell(node)))));
+    let gaps = [(&trace.unanswered, "did not respond"), (&trace.incomplete, "may have forgotten or omitted steps")];
+    for (nodes, warning) in gaps {
+        nodes.iter().for_each(|node| output::print_stderr(format_args!("{} {warning}", output::printable(node))));
     }
-    let row = |recipient: &Value| {
-        let last = recipient["steps"].as_array().and_then(|steps| steps.last()).unwrap_or(&Value::Null);
-        let fields = ["client_id", "result", "reason"].map(|field| cell(&recipient[field]));
-        fields.into_iter().chain([cell(&last["node"]), time(&last["at"])]).collect()
+    let row = |Recipient { client_id, result, reason, steps }: &Recipient| {
+        let (node, at) = steps.last().map(|step| (&step.node, step.at)).unzip();
+        vec![client_id.clone(), result.clone(), optional(reason.as_ref()), optional(node), time(at)]
     };
-    let rows: Vec<_> = list("recipients").map(row).collect();
-    output::print(output::table(&["client", "result", "reason", "node", "time"], &rows, &mut Vec::new(), true))
+    output::print(table(&["client", "result", "reason", "node", "time"], &trace.recipients, row))
 }
 
 fn connections(ConnectionsArguments { client_id, range }: &ConnectionsArguments) -> Result<(), Failure> {
     let path = format!("clients/{}/connections?{}", encode_segment(client_id), range.parameter());
-    let (events, mut summary) = read_pages(&Api::new(&range.api)?, &path, "events", range.limit)?;
+    let pages = read_pages::<Connections>(&Api::new(&range.api)?, &path, range.limit, |page| page.next.as_deref())?;
+    let events = pages.iter().flat_map(|page| &page.body.events);
     if range.api.json {
-        summary["events"] = events.into();
+        let mut summary = pages.first().map(|page| page.json.clone()).unwrap_or_default();
+        summary[Connections::FIELD] = events.cloned().collect();
         summary.as_object_mut().and_then(|fields| fields.remove("next"));
         return output::json(summary);
     }
     let row = |event: &Value| {
-        let fields = ["event", "node", "peername", "reason"].map(|field| cell(&event[field]));
-        [time(&event["timestamp"])].into_iter().chain(fields).collect()
+        let RecordedEvent { timestamp, event, node, peername, reason } =
+            RecordedEvent::deserialize(event).unwrap_or_default();
+        vec![time(timestamp), optional(event), optional(node), optional(peername), optional(reason)]
     };
-    let rows: Vec<_> = events.iter().map(row).collect();
-    output::print(output::table(&["time", "event", "node", "address", "reason"], &rows, &mut Vec::new(), true))?;
-    match summary["online_share"].as_f64().zip(summary["covered_ms"].as_u64()) {
+    output::print(table(&["time", "event", "node", "address", "reason"], events, row))?;
+    match pages.first().and_then(|page| page.body.online_share.zip(page.body.covered_ms)) {
         Some((share, covered_ms)) => {
             output::line(format_args!("online {:.1} % of {} s", 100.0 * share, covered_ms / 1_000))
         }

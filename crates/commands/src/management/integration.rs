@@ -1,14 +1,26 @@
 //! Implements `rollcall sinks`, `sources` and `rules`. Their settings are managed with `rollcall resources`.
 
-use super::{Api, Method, arguments::ManagementArguments, dead_letters::DeadLetters, history, json_file};
+use super::{
+    Api, Method,
+    arguments::ManagementArguments,
+    dead_letters::DeadLetters,
+    json_file,
+    received::Received,
+    resources::print_warnings,
+    table::{cells, optional, table, time},
+};
 use crate::web_client;
 use clap::{Args, Subcommand};
+use rollcall_api_model::{
+    BlockingRecord, BlockingRecords, ConnectionTest, GivenMessage, Resources, Resync, RuleCounterList, RuleTest,
+    RuleTestResult, SinkStatus, SourceStatus,
+};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::{path::PathBuf, time::Duration};
 
@@ -162,22 +174,6 @@ pub struct RuleTestArguments {
     api: ManagementArguments,
 }
 
-#[derive(Deserialize)]
-struct Items {
-    items: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct BlockingRecords {
-    blocking_records: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct RuleCounters {
-    rules: Vec<Value>,
-    unanswered: Vec<String>,
-}
-
 pub fn sinks(command: &SinksCommand) -> Result<(), Failure> {
     match command {
         SinksCommand::Status(arguments) => {
@@ -188,9 +184,7 @@ pub fn sinks(command: &SinksCommand) -> Result<(), Failure> {
         SinksCommand::Blocking(sink) => blocking(sink),
         SinksCommand::Skip(arguments) => skip(arguments),
         SinksCommand::Resync(arguments) => resync(arguments),
-        SinksCommand::DeadLetters(DeadLettersArguments { sink, limit }) => {
-            sink.dead_letters().list(*limit, &[("id", "id"), ("client", "client_id"), ("topic", "topic")])
-        }
+        SinksCommand::DeadLetters(DeadLettersArguments { sink, limit }) => sink.dead_letters().list_of_sink(*limit),
         SinksCommand::RetryDeadLetters(sink) => sink.dead_letters().retry(),
         SinksCommand::DeleteDeadLetters(sink) => sink.dead_letters().delete(),
     }
@@ -200,11 +194,11 @@ pub fn sources(command: &SourcesCommand) -> Result<(), Failure> {
     match command {
         SourcesCommand::Status(arguments) => {
             let header = ["name", "state", "published", "dropped", "error"];
-            status("sources", arguments, &header, |source| header.map(|field| history::cell(&source[field])).to_vec())
+            status("sources", arguments, &header, source_row)
         }
         SourcesCommand::Test(arguments) => test_connection("sources", arguments),
         SourcesCommand::DeadLetters(SourceDeadLettersArguments { source, limit }) => {
-            source.dead_letters().list(*limit, &["topic", "key", "partition", "offset"].map(|field| (field, field)))
+            source.dead_letters().list_of_source(*limit)
         }
         SourcesCommand::RetryDeadLetters(source) => source.dead_letters().retry(),
         SourcesCommand::DeleteDeadLetters(source) => source.dead_letters().delete(),
@@ -219,59 +213,52 @@ fn test_connection(kind: &str, arguments: &ConnectionTestArguments) -> Result<()
         None => api.read::<Value>(&path)?.to_string(),
     };
     let response = api.send(Method::Post, &format!("{path}/test"), &[], &body)?;
-    let result: Value = serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
-    let Some(error) = result["error"].as_str() else {
-        let sentence = format!("connected to {}", printable(&history::cell(&result["endpoint"])));
-        return output::print_result(arguments.api.json, &result, sentence);
+    let result: Received<ConnectionTest> =
+        serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
+    let Some(error) = &result.body.error else {
+        let sentence = format!("connected to {}", printable(&result.body.endpoint));
+        return output::print_result(arguments.api.json, &result.json, sentence);
     };
     if arguments.api.json {
-        output::json(&result)?;
+        output::json(&result.json)?;
     }
     Err(Failure::new(format!("the connection test failed: {}", printable(error))))
 }
 
-fn status(
+fn status<T: DeserializeOwned>(
     kind: &str,
     arguments: &StatusArguments,
     header: &[&str],
-    row: impl Fn(&Value) -> Vec<String>,
+    row: impl Fn(&T) -> Vec<String>,
 ) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let names = match &arguments.name {
         Some(name) => vec![name.clone()],
-        None => api.read::<Items>(kind)?.items.iter().map(|item| history::cell(&item["name"])).collect(),
+        None => api.read::<Resources>(kind)?.items.into_iter().map(|item| item.name).collect(),
     };
     let read = |name: &String| api.read(&format!("{kind}/{}/status", encode_segment(name)));
-    let all: Vec<Value> = names.iter().map(read).collect::<Result<_, _>>()?;
+    let all: Vec<Received<T>> = names.iter().map(read).collect::<Result<_, _>>()?;
     if arguments.api.json {
-        return all.iter().try_for_each(output::json);
+        return all.iter().try_for_each(|status| output::json(&status.json));
     }
-    output::print(output::table(header, &all.iter().map(row).collect::<Vec<_>>(), &mut Vec::new(), true))
+    output::print(table(header, &all, |status| row(&status.body)))
 }
 
-fn sink_row(sink: &Value) -> Vec<String> {
-    let (cell, number) = (|field: &str| history::cell(&sink[field]), |value: &Value| value.as_u64().unwrap_or(0));
-    let no_lag = if number(&sink["pending"]) > 0 { "unknown" } else { "-" };
-    let lag =
-        sink["oldest_pending_age_ms"].as_u64().map_or_else(|| no_lag.to_owned(), |ms| format!("{} s", ms / 1_000));
-    let dropped = number(&sink["dropped"]["spool_full"])
-        + number(&sink["dropped"]["deleted"])
-        + number(&sink["dropped"]["expired"]);
-    let spool = match sink["spool_full"] == true {
+fn sink_row(sink: &SinkStatus) -> Vec<String> {
+    let no_lag = if sink.pending > 0 { "unknown" } else { "-" };
+    let lag = sink.oldest_pending_age_ms.map_or_else(|| no_lag.to_owned(), |ms| format!("{} s", ms / 1_000));
+    let dropped = sink.dropped.spool_full + sink.dropped.deleted + sink.dropped.expired;
+    let spool = match sink.spool_full {
         true => "full".to_owned(),
-        false => format!("{} %", 100 * number(&sink["spool_bytes"]) / number(&sink["spool_bytes_max"]).max(1)),
+        false => format!("{} %", 100 * sink.spool_bytes / sink.spool_bytes_max.max(1)),
     };
-    vec![
-        cell("name"),
-        cell("state"),
-        lag,
-        cell("pending"),
-        cell("delivered"),
-        cell("dead"),
-        dropped.to_string(),
-        spool,
-        cell("error"),
-    ]
+    let mut row = cells(&[&sink.name, &sink.state, &lag, &sink.pending, &sink.delivered, &sink.dead, &dropped, &spool]);
+    row.push(optional(sink.error.as_ref()));
+    row
+}
+
+fn source_row(SourceStatus { name, state, published, dropped, error, .. }: &SourceStatus) -> Vec<String> {
+    vec![name.clone(), state.clone(), published.to_string(), dropped.to_string(), optional(error.as_ref())]
 }
 
 fn blocking_path(sink: &SinkArguments) -> String {
@@ -279,21 +266,26 @@ fn blocking_path(sink: &SinkArguments) -> String {
 }
 
 fn blocking(sink: &SinkArguments) -> Result<(), Failure> {
-    let BlockingRecords { blocking_records } = Api::new(&sink.api)?.read(&blocking_path(sink))?;
+    let list: Received<BlockingRecords> = Api::new(&sink.api)?.read(&blocking_path(sink))?;
     if sink.api.json {
-        return output::json_list("blocking_records", &blocking_records, sink.api.json_lines);
+        return list.print_json(sink.api.json_lines);
     }
-    if blocking_records.is_empty() {
+    if list.body.blocking_records.is_empty() {
         return output::line("no blocking records");
     }
-    let row = |one: &Value| {
-        let record = &one["record"];
-        let fields = [&one["position"], &record["client_id"], &record["topic"], &one["pending"], &one["error"]];
-        [history::time(&record["at"])].into_iter().chain(fields.map(history::cell)).collect()
+    let row = |blocking: &BlockingRecord| {
+        let record = blocking.record.as_ref();
+        vec![
+            time(record.map(|record| record.at)),
+            blocking.position.clone(),
+            optional(record.map(|record| &record.client_id)),
+            optional(record.map(|record| &record.message.topic)),
+            blocking.pending.to_string(),
+            optional(blocking.error.as_ref()),
+        ]
     };
-    let rows: Vec<_> = blocking_records.iter().map(row).collect();
     let header = ["received", "position", "client", "topic", "pending", "error"];
-    output::print(output::table(&header, &rows, &mut Vec::new(), true))
+    output::print(table(&header, &list.body.blocking_records, row))
 }
 
 fn skip(SkipArguments { sink, position }: &SkipArguments) -> Result<(), Failure> {
@@ -304,7 +296,8 @@ fn skip(SkipArguments { sink, position }: &SkipArguments) -> Result<(), Failure>
 }
 
 fn resync(ResyncArguments { sink, client_ids }: &ResyncArguments) -> Result<(), Failure> {
-    let (path, body) = (format!("sinks/{}/resync", encode_segment(&sink.name)), json!({"client_ids": client_ids}));
+    let path = format!("sinks/{}/resync", encode_segment(&sink.name));
+    let body = json!(Resync { client_ids: client_ids.clone() });
     Api::new(&sink.api)?.send(Method::Post, &path, &[], &body.to_string())?;
     let sentence = format!("the resync of {} has started", printable(&sink.name));
     output::print_result(sink.api.json, &json!({"name": sink.name, "started": true}), sentence)
@@ -318,34 +311,42 @@ pub fn rules(command: &RulesCommand) -> Result<(), Failure> {
 }
 
 fn rule_counters(StatusArguments { name, api }: &StatusArguments) -> Result<(), Failure> {
-    let RuleCounters { mut rules, unanswered } = Api::new(api)?.read("rule-counters")?;
+    let list: Received<RuleCounterList> = Api::new(api)?.read("rule-counters")?;
+    let mut rules: Vec<_> = list.body.rules.iter().zip(list.json_items()).collect();
     if let Some(name) = name {
-        rules.retain(|rule| rule["name"] == name.as_str());
+        rules.retain(|(rule, _)| rule.name == *name);
         if rules.is_empty() {
             return Err(Failure::new(format!("there is no rule named {name:?}")));
         }
     }
-    for node in &unanswered {
+    for node in &list.body.unanswered {
         output::print_stderr(format_args!("{} did not respond: its counts are missing", printable(node)));
     }
     if api.json {
-        return rules.iter().try_for_each(output::json);
+        return rules.iter().try_for_each(|(_, json)| output::json(json));
     }
     let header = ["name", "matched", "filtered", "failed"];
-    let rows: Vec<_> = rules.iter().map(|rule| header.map(|field| history::cell(&rule[field])).to_vec()).collect();
-    output::print(output::table(&header, &rows, &mut Vec::new(), true))
+    output::print(table(&header, rules, |(rule, _)| cells(&[&rule.name, &rule.matched, &rule.filtered, &rule.failed])))
 }
 
 fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
     let RuleTestArguments { sql, topic, payload, client_id, api } = arguments;
-    let body = json!({"sql": sql, "message": {"topic": topic, "payload": payload, "qos": 1, "client_id": client_id}});
-    let response = Api::new(api)?.send(Method::Post, "rules/test", &[], &body.to_string())?;
-    let result: Value = serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
-    crate::management::resources::print_warnings(&result);
-    let text = match (result["rejected_by"].as_str(), &result["output"]) {
-        (Some(clause), _) => format!("no match: the message does not pass {}", clause.to_uppercase()),
-        (None, Value::Null) => payload.clone(),
-        (None, output) => output.to_string(),
+    let message = GivenMessage {
+        topic: topic.clone(),
+        payload: Some(payload.clone()),
+        qos: 1,
+        client_id: client_id.clone(),
+        ..GivenMessage::default()
     };
-    output::print_result(api.json, &result, printable(&text))
+    let body = json!(RuleTest { sql: sql.clone(), message, username: String::new() });
+    let response = Api::new(api)?.send(Method::Post, "rules/test", &[], &body.to_string())?;
+    let result: Received<RuleTestResult> =
+        serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
+    print_warnings(None, &result.body.warnings);
+    let text = match (&result.body.rejected_by, &result.body.output) {
+        (Some(clause), _) => format!("no match: the message does not pass {}", clause.to_uppercase()),
+        (None, None) => payload.clone(),
+        (None, Some(output)) => output.to_string(),
+    };
+    output::print_result(api.json, &result.json, printable(&text))
 }

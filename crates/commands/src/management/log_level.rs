@@ -1,14 +1,9 @@
 //! `rollcall log-level`: shows or changes a running node's log level.
 
 use super::{Api, Method, arguments::LogLevelArguments};
+use rollcall_api_model::Level;
 use rollcall_terminal::{failure::Failure, output};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
-
-#[derive(Serialize, Deserialize)]
-struct Level {
-    directives: String,
-}
 
 /// Sets the log level if one is given, and prints the level in effect.
 pub fn log_level(arguments: &LogLevelArguments) -> Result<(), Failure> {

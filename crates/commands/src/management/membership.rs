@@ -1,49 +1,24 @@
 //! Implements `rollcall join` and `rollcall leave`. A node joins automatically by contacting its seed nodes, so `join`
 //! only waits until it has joined. `leave` requests a node's removal and can wait for it.
 
-use super::{Api, Node};
+use super::Api;
 use crate::management::arguments::{JoinArguments, LeaveArguments, WaitArguments};
+use rollcall_api_model::{Cluster, Node, Partition, Partitions};
 use rollcall_terminal::{failure::Failure, output};
-use serde::Deserialize;
 use serde_json::json;
 use std::{
-    collections::BTreeMap,
     thread,
     time::{Duration, Instant},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-#[derive(Deserialize)]
-struct Cluster {
-    partitions: u16,
-    replicas: u16,
-    members: Vec<Node>,
-    #[serde(default)]
-    missing_quorum: Option<String>,
-    #[serde(default)]
-    missing_redundancy: BTreeMap<u64, String>,
-}
-
-impl Cluster {
-    /// Describes why replicas may be unable to move, if a member that stays in the cluster is down.
-    fn waiting_for_down_members(&self) -> Option<String> {
-        let down = self.members.iter().filter(|member| !member.alive && !member.leaving && !member.draining);
-        let names: Vec<&str> = down.map(|member| member.name.as_str()).collect();
-        (!names.is_empty())
-            .then(|| format!("moves wait for the members that are down ({}); start or remove them", names.join(", ")))
-    }
-}
-
-#[derive(Deserialize)]
-struct Partitions {
-    partitions: Vec<Partition>,
-}
-
-#[derive(Deserialize)]
-struct Partition {
-    replicas: Vec<u64>,
-    moving: bool,
+/// Describes why replicas may be unable to move, if a member that stays in the cluster is down.
+fn waiting_for_down_members(cluster: &Cluster) -> Option<String> {
+    let down = cluster.members.iter().filter(|member| !member.alive && !member.leaving && !member.draining);
+    let names: Vec<&str> = down.map(|member| member.name.as_str()).collect();
+    (!names.is_empty())
+        .then(|| format!("moves wait for the members that are down ({}); start or remove them", names.join(", ")))
 }
 
 /// Waits until a node is a member, serves clients and has its share of the partitions.
@@ -93,7 +68,7 @@ fn leave_warnings(name: &str, cluster: &Cluster) -> Vec<String> {
             cluster.replicas
         )
     });
-    let blocked = cluster.members.iter().any(|member| member.leaving).then(|| cluster.waiting_for_down_members());
+    let blocked = cluster.members.iter().any(|member| member.leaving).then(|| waiting_for_down_members(cluster));
     too_few.into_iter().chain(blocked.flatten()).collect()
 }
 
@@ -144,7 +119,7 @@ fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) ->
     if !member.alive {
         return Some(format!("{name} is a member but does not serve clients yet"));
     }
-    let with_cause = |step: String| match cluster.waiting_for_down_members() {
+    let with_cause = |step: String| match waiting_for_down_members(cluster) {
         Some(cause) => format!("{step}; {cause}"),
         None => step,
     };
@@ -153,11 +128,12 @@ fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) ->
     if coming > 0 {
         return Some(with_cause(format!("{name} is serving; {coming} partitions are being moved to it")));
     }
-    if let Some(missing) = cluster.missing_redundancy.get(&member.id) {
+    if let Some(missing) = cluster.missing_redundancy.as_ref().and_then(|missing| missing.get(&member.id.to_string())) {
         return Some(with_cause(format!("{name} is serving; {missing}")));
     }
     let members = u16::try_from(cluster.members.len()).unwrap_or(u16::MAX).max(1);
-    let share = u32::from(cluster.partitions) * u32::from(cluster.replicas.min(members)) / u32::from(members);
+    let share =
+        u32::from(cluster.partitions) * u32::from(members.min(u16::from(cluster.replicas))) / u32::from(members);
     // Partitions are not rebalanced evenly while a member is drained or leaving, so there is no share to wait for.
     let is_balanced = cluster.members.iter().all(|member| !member.leaving && !member.draining);
     let held = member.partitions;
@@ -172,7 +148,7 @@ fn pending_leave_step(name: &str, cluster: &Cluster) -> Option<String> {
     match member {
         Some(_) if cluster.missing_quorum.is_some() => cluster.missing_quorum.clone(),
         Some(Node { partitions: held @ 1.., .. }) => {
-            let cause = cluster.waiting_for_down_members().map(|cause| format!("; {cause}")).unwrap_or_default();
+            let cause = waiting_for_down_members(cluster).map(|cause| format!("; {cause}")).unwrap_or_default();
             Some(format!("{name} is leaving: {held} partitions must still move to other nodes{cause}"))
         }
         Some(_) => Some(format!("{name} is leaving: it hands over its remaining roles and then exits")),
@@ -187,12 +163,11 @@ mod tests {
     use super::*;
 
     fn node(id: u64, partitions: u16) -> Node {
-        let (name, mesh) = (format!("n{id}"), String::new());
-        Node { id, name, zone: None, mesh, alive: true, leaving: false, draining: false, partitions, votes: true }
+        Node { id, name: format!("n{id}"), alive: true, partitions, votes: true, ..Node::default() }
     }
 
     fn cluster(members: Vec<Node>) -> Cluster {
-        Cluster { partitions: 6, replicas: 3, members, missing_quorum: None, missing_redundancy: BTreeMap::new() }
+        Cluster { partitions: 6, replicas: 3, members, ..Cluster::default() }
     }
 
     #[test]
@@ -200,8 +175,10 @@ mod tests {
         let others = || (1..=3).map(|id| node(id, 5));
         let with = |fourth: Node| cluster(others().chain([fourth]).collect());
         let waits = |cluster: &Cluster, moving: bool| {
-            let partitions =
-                [Partition { replicas: vec![1, 2, 4], moving }, Partition { replicas: vec![1], moving: true }];
+            let partitions = [
+                Partition { replicas: vec![1, 2, 4], moving, ..Partition::default() },
+                Partition { replicas: vec![1], moving: true, ..Partition::default() },
+            ];
             pending_join_step("n4", cluster, &partitions).unwrap_or_default()
         };
         assert!(waits(&cluster(others().collect()), false).contains("not a member yet"));
@@ -215,7 +192,7 @@ mod tests {
         let mut replaced = with(Node { leaving: true, ..node(4, 0) });
         replaced.members.push(Node { id: 5, ..node(4, 0) });
         assert_eq!(waits(&replaced, false), "");
-        replaced.missing_redundancy.insert(5, "n4 is being replaced".to_owned());
+        replaced.missing_redundancy.get_or_insert_default().insert("5".to_owned(), "n4 is being replaced".to_owned());
         assert!(waits(&replaced, false).contains("being replaced"));
         let mut blocked = with(node(4, 0));
         blocked.members[1].alive = false;

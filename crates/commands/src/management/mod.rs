@@ -21,20 +21,24 @@ pub mod membership;
 pub mod policies;
 mod policy_report;
 pub mod rebalance;
+mod received;
 pub mod refusals;
 pub mod resources;
 pub mod retained;
 pub mod sessions;
 pub mod subscriptions;
+mod table;
 pub mod tokens;
 pub mod trace;
 pub mod users;
 
 use crate::{config_file, port::Port, web_client};
 use arguments::{DrainArguments, ManagementArguments, NodesArguments};
+use received::Received;
+use rollcall_api_model::{Node, Nodes, ProblemSummary, Readiness};
 use rollcall_terminal::{failure::Failure, output};
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use std::{path::Path, time::Duration};
 use ureq::{Agent, http::Response};
 
@@ -44,43 +48,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Large enough for the list of a kind of resource that is at its limits.
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
-#[derive(Deserialize)]
-struct Nodes {
-    nodes: Vec<Node>,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    id: u64,
-    name: String,
-    zone: Option<String>,
-    mesh: String,
-    alive: bool,
-    leaving: bool,
-    draining: bool,
-    partitions: u16,
-    votes: bool,
-}
-
-#[derive(Deserialize)]
-struct Readiness {
-    ready: bool,
-    reasons: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Problem {
-    detail: String,
-}
-
 /// Prints the cluster's members as the addressed node knows them.
 pub fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let body = api.get("nodes")?;
     if arguments.api.json_lines {
-        let list: Value =
+        let list: Received<Nodes> =
             serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
-        return output::json_list("nodes", list["nodes"].as_array().map_or(&[], Vec::as_slice), true);
+        return list.print_json_lines();
     }
     if arguments.api.json {
         return output::json(String::from_utf8_lossy(&body));
@@ -295,11 +270,11 @@ impl Api {
         if response.status().is_success() {
             return Ok(body);
         }
-        let detail = serde_json::from_slice::<Problem>(&body).map(|problem| problem.detail);
+        let detail = serde_json::from_slice::<ProblemSummary>(&body).ok().and_then(|problem| problem.detail);
         let status = response.status().as_u16();
         Err(Failure::new(match detail {
-            Ok(detail) => format!("{status}: {detail}"),
-            Err(_) => format!("{status} from {}: check --url; {}", self.base, Port::Admin.advice()),
+            Some(detail) => format!("{status}: {detail}"),
+            None => format!("{status} from {}: check --url; {}", self.base, Port::Admin.advice()),
         }))
     }
 }
@@ -310,10 +285,7 @@ mod tests {
 
     #[test]
     fn a_node_is_draining_while_it_serves_and_drained_afterwards() {
-        let state = |alive, leaving, draining| {
-            let (name, mesh) = ("n1".to_owned(), "n1:7400".to_owned());
-            row(&Node { id: 1, name, zone: None, mesh, alive, leaving, draining, partitions: 6, votes: true }).remove(2)
-        };
+        let state = |alive, leaving, draining| row(&Node { alive, leaving, draining, ..Node::default() }).remove(2);
         assert_eq!([state(true, false, true), state(false, false, true)], ["draining", "drained"]);
         assert_eq!([state(true, false, false), state(false, false, false)], ["alive", "down"]);
         assert_eq!([state(true, true, true), state(false, true, false)], ["leaving", "leaving"]);

@@ -7,37 +7,21 @@ use super::{
         PolicyRemoveArguments, PolicySetArguments,
     },
     json_file,
-    policy_report::{self, CHANGES_PATH, Unreachable},
+    policy_report::{self, CHANGES_PATH},
+    received::Received,
 };
+use rollcall_api_model::{Action, Explained, GivenPlace, GivenPolicyChange, GivenQuestion, Policies, Policy};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::Path};
 
 const HEADER: [&str; 7] = ["policy", "effect", "actions", "resources", "client", "account", "address"];
 const EFFECTS: &[&str] = &["allow", "deny"];
 const ACTIONS: &[&str] = &["connect", "pub", "sub"];
-
-#[derive(Default, Deserialize)]
-struct Policies {
-    #[serde(default)]
-    unreachable: Vec<Unreachable>,
-    policies: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct Explanation {
-    allowed: bool,
-    decided_by: String,
-    rule: Option<String>,
-    /// Older releases omit this field.
-    #[serde(default)]
-    stored_user: Option<bool>,
-}
 
 pub fn run(command: &PoliciesCommand) -> Result<(), Failure> {
     match command {
@@ -56,7 +40,7 @@ fn path(name: &str) -> String {
 
 /// Prints the policy as JSON, the format that `set` accepts. The JSON is indented unless `--json` is given.
 fn show(arguments: &NamedArguments) -> Result<(), Failure> {
-    let policy: Value = Api::new(&arguments.api)?.read(&path(&arguments.name))?;
+    let Received::<Policy> { json: policy, .. } = Api::new(&arguments.api)?.read(&path(&arguments.name))?;
     match arguments.api.json {
         true => output::json(policy),
         false => output::json(format_args!("{policy:#}")),
@@ -66,15 +50,17 @@ fn show(arguments: &NamedArguments) -> Result<(), Failure> {
 fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
     let PolicyPlaceArguments { name, place, dry_run, api } = arguments;
     if *dry_run {
-        return policy_report::dry_run(api, json!({ "move": name, "place": place }));
+        let change =
+            GivenPolicyChange { moved: Some(name.clone()), place: Some(*place), dry_run: true, ..Default::default() };
+        return policy_report::dry_run(api, &json!(change));
     }
-    let body = json!({ "place": place }).to_string();
+    let body = json!(GivenPlace { place: *place }).to_string();
     let node = Api::new(api)?;
     node.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
     // A position past the end means last, so report where the policy is now.
     let Policies { policies, unreachable } = node.read("policies").unwrap_or_default();
     policy_report::warn(&unreachable);
-    let sentence = match policies.iter().position(|policy| policy["name"] == name.as_str()) {
+    let sentence = match policies.iter().position(|policy| policy.name == *name) {
         Some(at) => format!("{} is now at position {at} (0 is first, {} is last)", printable(name), policies.len() - 1),
         None => format!("{} is moved", printable(name)),
     };
@@ -84,7 +70,8 @@ fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
 fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     if arguments.dry_run {
-        return policy_report::dry_run(&arguments.api, json!({ "delete": name }));
+        let change = GivenPolicyChange { delete: Some(name.clone()), dry_run: true, ..Default::default() };
+        return policy_report::dry_run(&arguments.api, &json!(change));
     }
     Api::new(&arguments.api)?.delete(&path(name))?;
     let removed = json!({ "name": name, "removed": true });
@@ -100,32 +87,32 @@ fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
 }
 
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
-    let Policies { policies, unreachable } = Api::new(&arguments.api)?.read("policies")?;
+    let list: Received<Policies> = Api::new(&arguments.api)?.read("policies")?;
     if arguments.api.json {
-        return output::json_list("policies", &policies, arguments.api.json_lines);
+        return list.print_json(arguments.api.json_lines);
     }
-    policy_report::warn(&unreachable);
-    let rows: Vec<Vec<String>> = policies.iter().map(row).collect();
+    policy_report::warn(&list.body.unreachable);
+    let rows: Vec<Vec<String>> = list.body.policies.iter().map(row).collect();
     output::print(output::table(&HEADER, &rows, &mut Vec::new(), true))
 }
 
-fn row(policy: &Value) -> Vec<String> {
-    let cell = |name: &str| match &policy[name] {
-        Value::String(text) => text.clone(),
-        Value::Array(texts) if !texts.is_empty() => {
-            texts.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
-        }
-        _ => "any".to_owned(),
-    };
-    ["name", "effect", "actions", "resources", "client_id", "username", "ip"].map(cell).to_vec()
+fn row(policy: &Policy) -> Vec<String> {
+    let list = |texts: &[String]| if texts.is_empty() { "any".to_owned() } else { texts.join(" ") };
+    let actions: Vec<String> = policy.actions.iter().map(ToString::to_string).collect();
+    let mut row = vec![policy.name.clone(), policy.effect.to_string(), list(&actions), list(&policy.resources)];
+    row.extend([&policy.client_id, &policy.username, &policy.ip].map(|pattern| list(pattern.as_slice())));
+    row
 }
 
 fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let (names, policies): (Vec<_>, Vec<_>) = by_name(read_policies(&arguments.file)?)?.into_iter().unzip();
-    let change = json!({ "set": policies, "place": arguments.place });
+    let options = GivenPolicyChange { place: arguments.place, dry_run: arguments.dry_run, ..Default::default() };
+    let mut change = json!(options);
+    // The user's documents are sent as written, because the node validates them and words the errors.
+    change["set"] = json!(policies);
     if arguments.dry_run {
-        return policy_report::dry_run(&arguments.api, change);
+        return policy_report::dry_run(&arguments.api, &change);
     }
     let is_stored = match api.send(Method::Post, CHANGES_PATH, &[], &change.to_string()) {
         Ok(_) => true,
@@ -188,8 +175,8 @@ fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
 }
 
 /// Returns the first two neighbors in the file that are stored in the opposite order.
-fn first_out_of_order<'a>(names: &'a [String], stored: &[Value]) -> Option<(&'a String, &'a String)> {
-    let positions: BTreeMap<_, _> = stored.iter().filter_map(|policy| policy["name"].as_str()).zip(0..).collect();
+fn first_out_of_order<'a>(names: &'a [String], stored: &[Policy]) -> Option<(&'a String, &'a String)> {
+    let positions: BTreeMap<_, _> = stored.iter().map(|policy| policy.name.as_str()).zip(0..).collect();
     names
         .iter()
         .zip(names.iter().skip(1))
@@ -223,31 +210,32 @@ fn read_policies(file: &Path) -> Result<Vec<Value>, Failure> {
 
 fn explain(arguments: &PolicyExplainArguments) -> Result<(), Failure> {
     let action = match arguments.action {
-        ExplainAction::Connect => "connect",
-        ExplainAction::Pub => "pub",
-        ExplainAction::Sub => "sub",
+        ExplainAction::Connect => Action::Connect,
+        ExplainAction::Pub => Action::Pub,
+        ExplainAction::Sub => Action::Sub,
     };
-    let mut query = json!({"action": action, "qos": arguments.qos, "retain": arguments.retain});
-    let texts = [
-        ("topic", arguments.topic.clone()),
-        ("client_id", arguments.client_id.clone()),
-        ("username", arguments.username.clone()),
-        ("ip", arguments.ip.map(|ip| ip.to_string())),
-    ];
-    for (name, text) in texts {
-        if let Some(text) = text {
-            query[name] = Value::String(text);
-        }
-    }
+    let query = json!(GivenQuestion {
+        action,
+        topic: arguments.topic.clone(),
+        client_id: arguments.client_id.clone(),
+        username: arguments.username.clone().unwrap_or_default(),
+        role: None,
+        ip: arguments.ip,
+        qos: arguments.qos,
+        retain: arguments.retain,
+        superuser: false,
+        certificate: None,
+        acl: None
+    });
     let body = Api::new(&arguments.api)?.send(Method::Post, "policies/explain", &[], &query.to_string())?;
     if arguments.api.json {
         return output::json(String::from_utf8_lossy(&body));
     }
-    let explained: Explanation =
+    let explained: Explained =
         serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a policy explanation"))?;
     let rule = explained.rule.map(|rule| format!(" {}", printable(&rule))).unwrap_or_default();
     let verdict = if explained.allowed { "allowed" } else { "denied" };
-    if let (Some(username), Some(false)) = (&arguments.username, explained.stored_user) {
+    if let (Some(username), false) = (&arguments.username, explained.stored_user) {
         output::print_stderr(format_args!(
             "no stored user is named {username}: it can connect only if another authenticator accepts it"
         ));

@@ -1,59 +1,34 @@
 //! Prints the dry run of a policy change, and warnings about unreachable policies.
 
 use super::{Api, Method, arguments::ManagementArguments};
+use rollcall_api_model::{PolicyChangeResult, PolicyImpact, UnreachablePolicy};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
 use serde_json::Value;
 
 pub(super) const CHANGES_PATH: &str = "policy-changes";
 /// Longer lists are cut. `--json` prints them whole.
 const LISTED_MAX: usize = 20;
 
-#[derive(Deserialize)]
-struct Report {
-    order: Vec<String>,
-    unreachable: Vec<Unreachable>,
-    impact: Impact,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Unreachable {
-    name: String,
-    shadowed_by: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Impact {
-    clients_checked: u64,
-    clients_affected: u64,
-    clients_losing_connect: u64,
-    clients_losing_publish: u64,
-    subscriptions_suspended: u64,
-    subscriptions_removed: u64,
-    subscriptions_resumed: u64,
-    examples: Vec<String>,
-    complete: bool,
-}
-
-pub(super) fn dry_run(arguments: &ManagementArguments, mut change: Value) -> Result<(), Failure> {
-    change["dry_run"] = true.into();
+/// Sends a change that has `dry_run` set, and prints the result.
+pub(super) fn dry_run(arguments: &ManagementArguments, change: &Value) -> Result<(), Failure> {
     let body = Api::new(arguments)?.send(Method::Post, CHANGES_PATH, &[], &change.to_string())?;
     if arguments.json {
         return output::json(String::from_utf8_lossy(&body));
     }
-    let report =
-        serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not the result of a dry run"))?;
-    output::print(describe(&report))
+    let Ok(PolicyChangeResult { order, unreachable, impact: Some(impact), .. }) = serde_json::from_slice(&body) else {
+        return Err(Failure::new("the response is not the result of a dry run"));
+    };
+    output::print(describe(&order, &unreachable, &impact))
 }
 
-pub(super) fn warn(unreachable: &[Unreachable]) {
+pub(super) fn warn(unreachable: &[UnreachablePolicy]) {
     warnings(unreachable).for_each(output::print_stderr);
 }
 
-fn describe(Report { order, unreachable, impact }: &Report) -> String {
+fn describe(order: &[String], unreachable: &[UnreachablePolicy], impact: &PolicyImpact) -> String {
     let mut lines = vec![
         "dry run: nothing was changed".to_owned(),
         format!("order: {}", list(order)),
@@ -77,9 +52,9 @@ fn describe(Report { order, unreachable, impact }: &Report) -> String {
     lines.join("\n") + "\n"
 }
 
-fn warnings(unreachable: &[Unreachable]) -> impl Iterator<Item = String> {
+fn warnings(unreachable: &[UnreachablePolicy]) -> impl Iterator<Item = String> {
     let more = unreachable.len().saturating_sub(LISTED_MAX);
-    let listed = unreachable.iter().take(LISTED_MAX).map(|Unreachable { name, shadowed_by }| {
+    let listed = unreachable.iter().take(LISTED_MAX).map(|UnreachablePolicy { name, shadowed_by }| {
         format!("warning: policy {} is unreachable, because it comes after {}", printable(name), list(shadowed_by))
     });
     listed.chain((more > 0).then(|| format!("warning: further unreachable policies: {more}")))

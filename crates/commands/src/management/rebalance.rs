@@ -1,10 +1,10 @@
 //! `rollcall rebalance`: starts, follows and cancels a rebalance of client connections.
 
-use super::{Api, Method, arguments::ManagementArguments};
+use super::{Api, Method, arguments::ManagementArguments, received::Received};
 use clap::Args;
+use rollcall_api_model::{Rebalance, RebalanceNode, RebalanceRequest, RebalanceResponse, RebalanceState};
 use rollcall_terminal::{failure::Failure, output};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::Duration;
 
 const PATH: &str = "rebalance";
@@ -33,52 +33,28 @@ pub struct RebalanceArguments {
     api: ManagementArguments,
 }
 
-#[derive(Deserialize)]
-struct Status {
-    rebalance: Option<Progress>,
-    nodes: Vec<Node>,
-    unanswered: Vec<String>,
-    #[serde(skip)]
-    json: Value,
-}
-
-#[derive(Deserialize)]
-struct Progress {
-    state: String,
-    reason: Option<String>,
-    started_at: u64,
-    rate: u64,
-    disconnected: u64,
-    reconnected: u64,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    node: String,
-    connections: u64,
-}
+type Status = Received<RebalanceResponse>;
 
 impl Status {
     fn parse(body: &[u8]) -> Result<Status, Failure> {
-        let invalid = |error| Failure::new(format!("the response is not a rebalance status: {error}"));
-        let json: Value = serde_json::from_slice(body).map_err(invalid)?;
-        let status = Status::deserialize(&json).map_err(invalid)?;
-        Ok(Status { json, ..status })
+        serde_json::from_slice(body)
+            .map_err(|error| Failure::new(format!("the response is not a rebalance status: {error}")))
     }
 
     fn started_at(&self) -> Option<u64> {
-        self.rebalance.as_ref().map(|progress| progress.started_at)
+        self.body.rebalance.as_ref().map(|progress| progress.started_at)
     }
 
-    fn is(&self, state: &str) -> bool {
-        self.rebalance.as_ref().is_some_and(|progress| progress.state == state)
+    fn is(&self, state: RebalanceState) -> bool {
+        self.body.rebalance.as_ref().is_some_and(|progress| progress.state == state)
     }
 
     fn summary(&self) -> String {
-        let nodes = self.nodes.iter().map(|Node { node, connections }| format!("{node} {connections}"));
-        let nodes: Vec<_> = nodes.chain(self.unanswered.iter().map(|node| format!("{node} unknown"))).collect();
+        let nodes =
+            self.body.nodes.iter().map(|RebalanceNode { node, connections, .. }| format!("{node} {connections}"));
+        let nodes: Vec<_> = nodes.chain(self.body.unanswered.iter().map(|node| format!("{node} unknown"))).collect();
         let nodes = format!("connections: {}", nodes.join(", "));
-        let Some(Progress { state, reason, rate, disconnected, reconnected, .. }) = &self.rebalance else {
+        let Some(Rebalance { state, reason, rate, disconnected, reconnected, .. }) = &self.body.rebalance else {
             return format!("no rebalance is running; {nodes}");
         };
         let reason = reason.as_ref().map(|reason| format!("\n{reason}")).unwrap_or_default();
@@ -93,7 +69,10 @@ pub fn rebalance(arguments: &RebalanceArguments) -> Result<(), Failure> {
         let body = if arguments.cancel { api.delete(PATH)? } else { api.get(PATH)? };
         return print(&Status::parse(&body)?);
     }
-    let options = json!({ "rate": arguments.rate, "include_clean_sessions": arguments.include_clean_sessions });
+    let options = json!(RebalanceRequest {
+        rate: Some(arguments.rate),
+        include_clean_sessions: arguments.include_clean_sessions
+    });
     let mut status = Status::parse(&api.send(Method::Post, PATH, &[], &options.to_string())?)?;
     if arguments.no_wait {
         return print(&status);
@@ -102,7 +81,7 @@ pub fn rebalance(arguments: &RebalanceArguments) -> Result<(), Failure> {
         "the rebalance continues if you interrupt this command; `rollcall rebalance --cancel` ends it",
     );
     let mut shown = String::new();
-    while status.is("running") {
+    while status.is(RebalanceState::Running) {
         if !arguments.api.json && shown != status.summary() {
             shown = status.summary();
             output::line(&shown)?;
@@ -110,7 +89,7 @@ pub fn rebalance(arguments: &RebalanceArguments) -> Result<(), Failure> {
         status = poll(&api, status.started_at())?;
     }
     print(&status)?;
-    if status.is("balanced") {
+    if status.is(RebalanceState::Balanced) {
         Ok(())
     } else {
         Err(Failure::new("the rebalance ended before the connections were even"))

@@ -4,14 +4,16 @@ use super::{
     Api, Method,
     arguments::{ListArguments, ManagementArguments},
     json_file,
+    received::Received,
+    table::table,
 };
 use clap::{Args, Subcommand};
+use rollcall_api_model::{Resource, ResourceKinds, ResourceWarning, Resources};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -59,16 +61,6 @@ pub struct PutArguments {
     file: PathBuf,
 }
 
-#[derive(Deserialize)]
-struct Kinds {
-    kinds: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct Items {
-    items: Vec<Value>,
-}
-
 pub fn run(command: &ResourcesCommand) -> Result<(), Failure> {
     match command {
         ResourcesCommand::Kinds(arguments) => kinds(&arguments.api),
@@ -84,8 +76,8 @@ impl KindArguments {
     /// another endpoint.
     fn connect(&self) -> Result<Api, Failure> {
         let api = Api::new(&self.api)?;
-        let Kinds { kinds } = api.read("resource-kinds")?;
-        let known: Vec<&str> = kinds.iter().filter_map(|kind| kind["kind"].as_str()).collect();
+        let ResourceKinds { kinds } = api.read("resource-kinds")?;
+        let known: Vec<&str> = kinds.iter().map(|kind| kind.kind.as_str()).collect();
         if !known.contains(&self.kind.as_str()) {
             return Err(Failure::new(format!("unknown kind {:?}; use one of: {}", self.kind, known.join(", "))));
         }
@@ -105,45 +97,41 @@ impl ResourceArguments {
 }
 
 fn kinds(arguments: &ManagementArguments) -> Result<(), Failure> {
-    let Kinds { kinds } = Api::new(arguments)?.read("resource-kinds")?;
+    let list: Received<ResourceKinds> = Api::new(arguments)?.read("resource-kinds")?;
     if arguments.json {
-        return output::json_list("kinds", &kinds, arguments.json_lines);
+        return list.print_json(arguments.json_lines);
     }
-    let row = |kind: &Value| ["kind", "count", "count_max", "description"].map(|field| cell(&kind[field])).to_vec();
-    let rows: Vec<_> = kinds.iter().map(row).collect();
-    output::print(output::table(&["kind", "count", "limit", "description"], &rows, &mut Vec::new(), true))
+    output::print(table(&["kind", "count", "limit", "description"], list.body.kinds, |kind| {
+        vec![kind.kind, kind.count.to_string(), kind.count_max.to_string(), kind.description]
+    }))
 }
 
 fn list(arguments: &KindArguments) -> Result<(), Failure> {
-    let Items { items } = arguments.connect()?.read(&arguments.kind)?;
+    let list: Received<Resources> = arguments.connect()?.read(&arguments.kind)?;
     if arguments.api.json {
-        return output::json_list("items", &items, arguments.api.json_lines);
+        return list.print_json(arguments.api.json_lines);
     }
-    let rows: Vec<_> = items.iter().cloned().map(row).collect();
-    output::print(output::table(&["name", "revision", "body"], &rows, &mut Vec::new(), true))?;
-    items.iter().for_each(print_warnings);
+    output::print(table(&["name", "revision", "body"], &list.body.items, row))?;
+    list.body.items.iter().for_each(|item| print_warnings(Some(&item.name), &item.warnings));
     Ok(())
 }
 
 /// Prints the warnings of a resource, or of the result of a rule test, to standard error.
-pub(super) fn print_warnings(object: &Value) {
-    let name = object["name"].as_str().map(|name| format!("{name}: ")).unwrap_or_default();
-    for warning in object["warnings"].as_array().into_iter().flatten() {
-        let line = format!("warning: {name}{}: {}", cell(&warning["field"]), cell(&warning["message"]));
-        output::print_stderr(printable(&line));
+pub(super) fn print_warnings(name: Option<&str>, warnings: &[ResourceWarning]) {
+    let name = name.map(|name| format!("{name}: ")).unwrap_or_default();
+    for ResourceWarning { field, message, .. } in warnings {
+        output::print_stderr(printable(&format!("warning: {name}{field}: {message}")));
     }
 }
 
-fn row(mut item: Value) -> Vec<String> {
-    let mut take = |field| cell(&item.as_object_mut().and_then(|fields| fields.remove(field)).unwrap_or_default());
-    let (name, revision) = (take("name"), take("revision"));
-    take("warnings");
+fn row(resource: &Resource) -> Vec<String> {
+    let mut item = Value::Object(resource.fields.clone());
     remove_unset_fields(&mut item);
     let mut body = item.to_string();
     if let Some((end, _)) = body.char_indices().nth(PREVIEW_CHARS_MAX) {
         body.replace_range(end.., "…");
     }
-    vec![name, revision, body]
+    vec![resource.name.clone(), resource.revision.to_string(), body]
 }
 
 /// Removes the fields that are null or empty, so that a preview has space for the others.
@@ -158,10 +146,6 @@ fn remove_unset_fields(value: &mut Value) {
     }
 }
 
-fn cell(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
 fn get(arguments: &ResourceArguments) -> Result<(), Failure> {
     let resource: Value = arguments.of.connect()?.read(&arguments.path())?;
     match arguments.of.api.json {
@@ -173,9 +157,10 @@ fn get(arguments: &ResourceArguments) -> Result<(), Failure> {
 fn put(PutArguments { resource, file }: &PutArguments) -> Result<(), Failure> {
     let (_, body) = json_file::read_with_text(file)?;
     let stored = resource.of.connect()?.send(Method::Put, &resource.path(), &[], &body)?;
-    let stored: Value = serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
-    print_warnings(&stored);
-    resource.print_result(&stored, "stored")
+    let stored: Received<Resource> =
+        serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
+    print_warnings(Some(&stored.body.name), &stored.body.warnings);
+    resource.print_result(&stored.json, "stored")
 }
 
 fn delete(arguments: &ResourceArguments) -> Result<(), Failure> {
@@ -187,13 +172,17 @@ fn delete(arguments: &ResourceArguments) -> Result<(), Failure> {
 mod tests {
     use super::*;
 
+    fn row_of(resource: Value) -> Vec<String> {
+        row(&serde_json::from_value(resource).unwrap())
+    }
+
     #[test]
     fn a_row_shows_the_start_of_a_long_body() {
         assert_eq!(
-            row(json!({"name": "a", "revision": 3, "b": {"qos": 1, "c": null}, "d": []})),
+            row_of(json!({"name": "a", "revision": 3, "b": {"qos": 1, "c": null}, "d": []})),
             ["a", "3", r#"{"b":{"qos":1}}"#]
         );
-        let long = row(json!({"name": "a", "revision": 3, "remark": "规".repeat(500)})).remove(2);
+        let long = row_of(json!({"name": "a", "revision": 3, "remark": "规".repeat(500)})).remove(2);
         assert!(long.ends_with("规…") && long.chars().count() == PREVIEW_CHARS_MAX + 1, "{long}");
     }
 }

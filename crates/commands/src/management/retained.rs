@@ -1,27 +1,23 @@
 //! Implements `rollcall retained`, which lists, shows and removes retained messages.
 
-use super::{
-    Api,
-    arguments::ManagementArguments,
-    history::cell,
-    listing::{Listing, cells},
-};
+use super::{Api, arguments::ManagementArguments, listing::Listing, received::Received};
 use crate::payload;
 use clap::{Args, Subcommand};
+use rollcall_api_model::{Message, RetainedMessages};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-const RETAINED: Listing = Listing {
+const RETAINED: Listing<RetainedMessages> = Listing {
     path: "retained",
-    items: "retained",
-    cursor_field: "cursor",
+    next: |page| page.cursor,
+    unanswered: |_| &[],
     cursor_parameter: "cursor",
     header: &["topic", "qos", "payload"],
-    row: |message| [cells(message, &["topic", "qos"]), vec![payload::preview(message)]].concat(),
+    row: |message| vec![message.topic.clone(), message.qos.to_string(), payload::preview(message)],
 };
 
 #[derive(Subcommand, Debug)]
@@ -65,8 +61,8 @@ pub fn run(command: &RetainedCommand) -> Result<(), Failure> {
             RETAINED.print(api, &[("filter", filter), ("prefix", prefix)], *limit)
         }
         RetainedCommand::Show(TopicArguments { topic, api }) => {
-            let message: Value = Api::new(api)?.read(&path(topic))?;
-            if api.json { output::json(message) } else { output::print(describe(&message)) }
+            let message: Received<Message> = Api::new(api)?.read(&path(topic))?;
+            if api.json { output::json(message.json) } else { output::print(describe(&message.body)) }
         }
         RetainedCommand::Remove(TopicArguments { topic, api }) => {
             Api::new(api)?.delete(&path(topic))?;
@@ -76,10 +72,13 @@ pub fn run(command: &RetainedCommand) -> Result<(), Failure> {
     }
 }
 
-fn describe(message: &Value) -> String {
-    let mut rows: Vec<_> = ["topic", "qos"].map(|field| vec![field.to_owned(), cell(&message[field])]).into();
-    let properties = message["properties"].as_object().into_iter().flatten();
-    rows.extend(properties.map(|(name, value)| vec![name.clone(), cell(value)]));
+fn describe(message: &Message) -> String {
+    let mut rows =
+        vec![vec!["topic".to_owned(), message.topic.clone()], vec!["qos".to_owned(), message.qos.to_string()]];
+    let properties = json!(message.properties);
+    for (name, value) in properties.as_object().into_iter().flatten() {
+        rows.push(vec![name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)]);
+    }
     rows.push(vec!["payload".to_owned(), payload::text(message)]);
     output::table(&["", ""], &rows, &mut Vec::new(), false)
 }

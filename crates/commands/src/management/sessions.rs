@@ -3,30 +3,32 @@
 use super::{
     Api,
     arguments::{SessionArguments, SessionListArguments, SessionShowArguments, SessionsCommand},
-    listing::{cells, items, table},
+    listing::Listing,
+    received::Received,
+    table::{cells, optional, table},
 };
 use crate::payload;
+use rollcall_api_model::{Queue, QueuedMessage, Session, Sessions};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
-/// The number of sessions per request.
-const PAGE_SIZE: usize = 1000;
 const HEADER: [&str; 8] = ["client", "state", "account", "subscriptions", "queued", "bytes", "expires", "dropped"];
-
-#[derive(Deserialize)]
-struct Page {
-    sessions: Vec<Value>,
-    next: Option<String>,
-}
+const SESSIONS: Listing<Sessions> = Listing {
+    path: "sessions",
+    next: |page| page.next,
+    cursor_parameter: "after",
+    unanswered: |_| &[],
+    header: &HEADER,
+    row,
+};
 
 pub fn run(command: &SessionsCommand) -> Result<(), Failure> {
     match command {
-        SessionsCommand::List(arguments) => list(arguments),
+        SessionsCommand::List(SessionListArguments { limit, api }) => SESSIONS.print(api, &[], *limit),
         SessionsCommand::Show(arguments) => show(arguments),
         SessionsCommand::Delete(SessionArguments { id, api }) => {
             Api::new(api)?.delete(&path(id))?;
@@ -44,72 +46,65 @@ fn show(
     SessionShowArguments { messages, session: SessionArguments { id, api } }: &SessionShowArguments,
 ) -> Result<(), Failure> {
     let node = Api::new(api)?;
-    let mut session = Value::Object(node.read(&path(id))?);
+    let mut session: Received<Session> = node.read(&path(id))?;
+    let mut queue = Queue::default();
     if *messages > 0 {
         // A node of an older release lacks this call, and must still show the session.
-        match node.read(&format!("{}/messages?limit={messages}", path(id))) {
-            Ok(queue) => session["queue"] = queue,
+        match node.read::<Received<Queue>>(&format!("{}/messages?limit={messages}", path(id))) {
+            Ok(received) => {
+                session.json["queue"] = received.json;
+                queue = received.body;
+            }
             Err(failure) => {
                 output::print_stderr(format_args!("cannot show the queue: {}", failure.messages().join("; ")))
             }
         }
     }
-    print(std::slice::from_ref(&session), api.json, &mut Vec::new())?;
-    if api.json || items(&session["queue"]["messages"]).is_empty() {
+    if api.json {
+        return output::json(session.json);
+    }
+    output::print(table(&HEADER, [&session.body], row))?;
+    if queue.messages.is_empty() {
         return Ok(());
     }
-    output::print(format_args!("\n{}", queue_table(&session["queue"])))
+    output::print(format_args!("\n{}", queue_table(&queue)))
 }
 
 /// Formats the oldest messages of a queue, and how many more it holds.
-pub(super) fn queue_table(queue: &Value) -> String {
-    let messages = items(&queue["messages"]);
-    let row = |message: &Value| [cells(message, &["topic", "qos", "bytes"]), vec![payload::preview(message)]].concat();
+pub(super) fn queue_table(queue: &Queue) -> String {
+    let messages = &queue.messages;
+    let row = |QueuedMessage { message, bytes }: &QueuedMessage| {
+        vec![message.topic.clone(), message.qos.to_string(), bytes.to_string(), payload::preview(message)]
+    };
     let text = table(&["topic", "qos", "bytes", "payload"], messages, row);
-    match queue["total"].as_u64().unwrap_or_default().saturating_sub(messages.len() as u64) {
+    match u64::from(queue.total).saturating_sub(messages.len() as u64) {
         0 => text,
         more => format!("{text}and {more} more\n"),
     }
 }
 
-/// Prints each page of sessions as it arrives.
-fn list(arguments: &SessionListArguments) -> Result<(), Failure> {
-    let api = Api::new(&arguments.api)?;
-    let (mut left, mut after, mut widths) = (arguments.limit.unwrap_or(usize::MAX), String::new(), Vec::new());
-    while left > 0 {
-        let page: Page = api.read(&format!("sessions?limit={}{after}", PAGE_SIZE.min(left)))?;
-        left = left.saturating_sub(page.sessions.len());
-        print(&page.sessions, arguments.api.json, &mut widths)?;
-        let Some(next) = page.next else { break };
-        after = format!("&after={}", encode_segment(&next));
-    }
-    Ok(())
-}
-
-/// Prints one page. The first page also prints the header and sets the column widths.
-fn print(sessions: &[Value], as_json: bool, widths: &mut Vec<usize>) -> Result<(), Failure> {
-    if as_json {
-        return sessions.iter().try_for_each(output::json);
-    }
-    let (rows, with_header) = (sessions.iter().map(row).collect::<Vec<_>>(), widths.is_empty());
-    output::print(output::table(&HEADER, &rows, widths, with_header))
-}
-
-fn row(session: &Value) -> Vec<String> {
-    let text = |name: &str| match &session[name] {
-        Value::String(text) if text.is_empty() => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    };
-    let (state, expires) = match session["expires_in_ms"].as_u64() {
-        _ if session["connected"] == true => ("connected", "-".to_owned()),
+fn row(session: &Session) -> Vec<String> {
+    let (state, expires) = match session.expires_in_ms {
+        _ if session.connected => ("connected", "-".to_owned()),
         Some(ms) => ("away", format!("in {} s", ms.div_ceil(1000))),
         None => ("away", "never".to_owned()),
     };
-    let mut row = vec![text("client_id"), state.to_owned()];
-    row.extend(["username", "subscriptions", "queued_messages", "queued_bytes"].map(text));
-    row.push(expires);
+    let Session { client_id, username, subscriptions, queued_messages, queued_bytes, .. } = session;
     // Older releases do not count dropped messages.
-    row.push(session["dropped_messages"].as_u64().map_or_else(|| "-".to_owned(), |dropped| dropped.to_string()));
-    row
+    let dropped = optional(session.dropped_messages);
+    cells(&[client_id, &state, username, subscriptions, queued_messages, queued_bytes, &expires, &dropped])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_that_an_older_node_omits_is_a_dash() {
+        let session = json!({
+            "client_id": "a", "username": "", "connected": false, "subscriptions": 1, "queued_messages": 2,
+            "queued_bytes": 3, "expiry_s": 9, "expires_in_ms": 1001,
+        });
+        assert_eq!(row(&serde_json::from_value(session).unwrap()), ["a", "away", "-", "1", "2", "3", "in 2 s", "-"]);
+    }
 }

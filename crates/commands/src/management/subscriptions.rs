@@ -3,30 +3,36 @@
 use super::{
     Api, Method,
     arguments::{ManagementArguments, SessionArguments},
-    history::cell,
-    listing::{self, Listing, cells, items},
+    listing::Listing,
+    received::Received,
+    table::{cells, optional, table},
 };
 use clap::{Args, Subcommand};
+use rollcall_api_model::{
+    GivenSubscription, SharedGroup, SharedGroupMember, SharedGroups, Subscription, Subscriptions, Topics,
+};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-const TOPICS: Listing = Listing {
+const TOPICS: Listing<Topics> = Listing {
     path: "topics",
-    items: "topics",
-    cursor_field: "next",
+    next: |page| page.next,
+    unanswered: |page| page.unanswered.as_slice(),
     cursor_parameter: "after",
     header: &["filter", "subscriptions", "nodes", "condition"],
-    row: |topic| cells(topic, &["filter", "subscriptions", "nodes", "condition_id"]),
+    row: |topic| {
+        cells(&[&topic.filter, &topic.subscriptions, &topic.nodes.join(","), &optional(topic.condition_id.as_ref())])
+    },
 };
 
-const GROUPS: Listing = Listing {
+const GROUPS: Listing<SharedGroups> = Listing {
     path: "shared-groups",
-    items: "shared_groups",
-    cursor_field: "next",
+    next: |page| page.next,
+    unanswered: |page| page.unanswered.as_slice(),
     cursor_parameter: "after",
     header: &["group", "filter", "condition", "lag", "members"],
     row: group_row,
@@ -88,19 +94,20 @@ pub fn run(command: &SubscriptionsCommand) -> Result<(), Failure> {
     let path = |id: &str| format!("clients/{}/subscriptions", encode_segment(id));
     match command {
         SubscriptionsCommand::List(SessionArguments { id, api }) => {
-            let response: Value = Api::new(api)?.read(&path(id))?;
-            let found = items(&response["subscriptions"]);
-            if api.json { found.iter().try_for_each(output::json) } else { output::print(table(found)) }
+            let list: Received<Subscriptions> = Api::new(api)?.read(&path(id))?;
+            if api.json { list.print_json_lines() } else { output::print(subscription_table(&list.body.subscriptions)) }
         }
         SubscriptionsCommand::Groups(PrefixArguments { prefix, limit, api }) => {
             GROUPS.print(api, &[("prefix", prefix)], *limit)
         }
         SubscriptionsCommand::Add(AddArguments { qos, condition, subscription }) => {
             let FilterArguments { id, filter, api } = subscription;
-            let mut body = json!({ "filter": filter, "qos": qos });
-            if let Some(condition) = condition {
-                body["where"] = json!(condition);
-            }
+            let body = json!(GivenSubscription {
+                filter: Some(filter.clone()),
+                qos: *qos,
+                condition: condition.clone(),
+                ..GivenSubscription::default()
+            });
             Api::new(api)?.send(Method::Post, &path(id), &[], &body.to_string())?;
             let sentence = format!("{} is subscribed to {}", printable(id), printable(filter));
             output::print_result(api.json, &json!({ "client_id": id, "filter": filter, "added": true }), sentence)
@@ -113,18 +120,24 @@ pub fn run(command: &SubscriptionsCommand) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn table(subscriptions: &[Value]) -> String {
-    let mut fields = vec!["filter", "qos", "where"];
-    fields.extend(subscriptions.iter().any(|one| one["suspended"].is_string()).then_some("suspended"));
-    listing::table(&fields, subscriptions, |subscription| cells(subscription, &fields))
+pub(super) fn subscription_table(subscriptions: &[Subscription]) -> String {
+    let mut header = vec!["filter", "qos", "where"];
+    header.extend(subscriptions.iter().any(|one| one.suspended.is_some()).then_some("suspended"));
+    table(&header, subscriptions, |Subscription { filter, qos, condition, suspended, .. }| {
+        let mut row = cells(&[filter, qos, &optional(condition.as_ref()), &optional(suspended.as_ref())]);
+        row.truncate(header.len());
+        row
+    })
 }
 
-fn group_row(group: &Value) -> Vec<String> {
-    let member = |member: &Value| match member["connected"] == true {
-        true => cell(&member["client_id"]),
-        false => format!("{} (offline)", cell(&member["client_id"])),
+fn group_row(group: &SharedGroup) -> Vec<String> {
+    let member = |member: &SharedGroupMember| match member.connected {
+        true => member.client_id.clone(),
+        false => format!("{} (offline)", member.client_id),
     };
-    let more = (group["more_members"] == true).then(|| "…".to_owned());
-    let members: Vec<String> = items(&group["members"]).iter().map(member).chain(more).collect();
-    [cells(group, &["group", "filter", "condition_id", "lag"]), vec![members.join(", ")]].concat()
+    let more = group.more_members.then(|| "…".to_owned());
+    let members: Vec<String> = group.members.iter().map(member).chain(more).collect();
+    let mut row = cells(&[&group.group, &group.filter, &optional(group.condition_id.as_ref()), &group.lag]);
+    row.push(members.join(", "));
+    row
 }

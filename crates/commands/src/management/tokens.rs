@@ -3,16 +3,19 @@
 use super::{
     Api, Method,
     arguments::{ListArguments, ManagementArguments},
-    history::{cell, parse_duration_ms, time},
-    listing::{self, cells, items},
+    history::parse_duration_ms,
+    received::Received,
+    table::{cells, table, time},
 };
+use crate::utc::utc;
 use clap::{Args, Subcommand};
+use rollcall_api_model::{GivenToken, Issued, Token, Tokens};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 const HEADER: [&str; 6] = ["id", "role", "creator", "remark", "created", "expires"];
 
@@ -53,12 +56,11 @@ pub struct RevokeArguments {
 pub fn run(command: &TokensCommand) -> Result<(), Failure> {
     match command {
         TokensCommand::List(ListArguments { api }) => {
-            let response: Value = Api::new(api)?.read("tokens")?;
-            let tokens = items(&response["tokens"]);
+            let list: Received<Tokens> = Api::new(api)?.read("tokens")?;
             if api.json {
-                return output::json_list("tokens", tokens, api.json_lines);
+                return list.print_json(api.json_lines);
             }
-            output::print(listing::table(&HEADER, tokens, row))
+            output::print(table(&HEADER, &list.body.tokens, row))
         }
         TokensCommand::Create(arguments) => create(arguments),
         TokensCommand::Revoke(RevokeArguments { id, api }) => {
@@ -69,21 +71,25 @@ pub fn run(command: &TokensCommand) -> Result<(), Failure> {
     }
 }
 
-fn row(token: &Value) -> Vec<String> {
-    let times = vec![time(&token["created_at"]), time(&token["expires_at"])];
-    [cells(token, &["id", "role", "created_by", "remark"]), times].concat()
+fn row(token: &Token) -> Vec<String> {
+    cells(&[&token.id, &token.role, &token.created_by, &token.remark, &utc(token.created_at), &time(token.expires_at)])
 }
 
 fn create(CreateArguments { role, expires_in, remark, api }: &CreateArguments) -> Result<(), Failure> {
-    let remark = remark.as_deref().unwrap_or_default();
-    let body = json!({ "role": role, "expires_in_s": expires_in.map(|ms| ms / 1000), "remark": remark });
+    let body = json!(GivenToken {
+        role: serde_json::from_value(json!(role)).map_err(|error| Failure::new(error.to_string()))?,
+        remark: remark.clone().unwrap_or_default(),
+        expires_at: None,
+        expires_in_s: expires_in.map(|ms| ms / 1000)
+    });
     let response = Api::new(api)?.send(Method::Post, "tokens", &[], &body.to_string())?;
-    let issued: Value = serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a token"))?;
+    let issued: Received<Issued> =
+        serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a token"))?;
     if api.json {
-        return output::json(issued);
+        return output::json(issued.json);
     }
     // Standard output holds only the token, so that a script can capture it.
-    let id = cell(&issued["id"]);
+    let id = issued.body.shown.id;
     output::print_stderr(format_args!("created token {} with role {role}; it cannot be shown again", printable(&id)));
-    output::line(cell(&issued["token"]))
+    output::line(issued.body.token)
 }

@@ -1,18 +1,13 @@
 //! Implements `rollcall trace`, which prints the packets of a client or topic from all nodes.
 
-use super::{
-    Api,
-    arguments::ManagementArguments,
-    history::{cell, time},
-    listing::{cells, parameters},
-};
-use crate::payload;
+use super::{Api, arguments::ManagementArguments, listing::parameters, received::Received, table::cells};
+use crate::{payload, utc::utc};
 use clap::{ArgGroup, Args};
+use rollcall_api_model::{PacketLine, PacketTraceLine};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::Value;
 use std::{
     io::{BufRead, BufReader, Read},
     time::Duration,
@@ -42,17 +37,21 @@ pub struct TraceArguments {
 pub fn run(TraceArguments { client_id, topic, seconds, api }: &TraceArguments) -> Result<(), Failure> {
     let subject = parameters(&[("client_id", client_id), ("topic", topic)]);
     let body = Api::streaming(api, IDLE_TIMEOUT)?.stream(&format!("trace?seconds={seconds}{subject}"))?;
-    follow(BufReader::new(body.into_reader()), |record| {
-        if record["notice"].is_string() {
-            output::print_stderr(printable(&cell(&record["message"])));
-            return Ok(());
+    follow(BufReader::new(body.into_reader()), |record| match &record.body {
+        PacketTraceLine::Notice(notice) => {
+            output::print_stderr(printable(&notice.message));
+            Ok(())
         }
-        if api.json { output::json(record) } else { output::line(line(record)) }
+        PacketTraceLine::Packet(_) if api.json => output::json(&record.json),
+        PacketTraceLine::Packet(packet) => output::line(line(packet)),
     })
 }
 
 /// Passes on each record, and fails unless the node ends the trace.
-fn follow(mut stream: impl BufRead, mut show: impl FnMut(&Value) -> Result<(), Failure>) -> Result<(), Failure> {
+fn follow(
+    mut stream: impl BufRead,
+    mut show: impl FnMut(&Received<PacketTraceLine>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let mut line = Vec::new();
     loop {
         line.clear();
@@ -63,19 +62,20 @@ fn follow(mut stream: impl BufRead, mut show: impl FnMut(&Value) -> Result<(), F
         if line.trim_ascii().is_empty() {
             continue;
         }
-        let record: Value = serde_json::from_slice(&line)
+        let record: Received<PacketTraceLine> = serde_json::from_slice(&line)
             .map_err(|error| format!("the trace was interrupted by an invalid line: {error}"))?;
         show(&record)?;
-        if record["notice"] == "ended" {
+        if matches!(&record.body, PacketTraceLine::Notice(notice) if notice.notice == "ended") {
             return Ok(());
         }
     }
 }
 
-fn line(packet: &Value) -> String {
-    let origin = cells(packet, &["node", "client_id", "address"]).join("  ");
-    let [direction, kind, summary] = ["direction", "packet", "summary"].map(|field| cell(&packet[field]));
-    let (at, payload) = (time(&packet["at"]), payload::text(packet));
+fn line(packet: &PacketLine) -> String {
+    let origin = cells(&[&packet.node, &packet.client_id, &packet.address]).join("  ");
+    let PacketLine { direction, packet: kind, summary, .. } = packet;
+    let at = utc(packet.at);
+    let payload = payload::from_fields(packet.payload.as_deref(), packet.payload_base64.as_deref());
     printable(&format!("{at}  {origin}  {direction:<3}  {kind:<11}  {summary}  {payload}")).trim_end().to_owned()
 }
 
@@ -86,9 +86,10 @@ mod tests {
 
     #[test]
     fn a_trace_without_its_last_notice_is_a_failure() {
-        let started = "{\"notice\":\"started\"}\n\n{\"packet\":\"PINGREQ\"}\n";
+        let notice = |name: &str| json!({"notice": name, "message": ""});
+        let started = format!("{}\n\n{}\n", notice("started"), json!(PacketLine::default()));
         assert!(follow(started.as_bytes(), |_| Ok(())).unwrap_err().messages()[0].contains("interrupted"));
-        assert!(follow(format!("{started}{{\"notice\":\"ended\"}}\n").as_bytes(), |_| Ok(())).is_ok());
+        assert!(follow(format!("{started}{}\n", notice("ended")).as_bytes(), |_| Ok(())).is_ok());
     }
 
     #[test]
@@ -97,6 +98,9 @@ mod tests {
             "at": 0, "node": "n1", "client_id": "a\n", "address": "x", "direction": "in", "packet": "PUBLISH",
             "summary": "qos=0", "payload": "\u{1b}",
         });
-        assert_eq!(line(&packet), "1970-01-01T00:00:00.000Z  n1  a\\u{a}  x  in   PUBLISH      qos=0  \\u{1b}");
+        assert_eq!(
+            line(&serde_json::from_value(packet).unwrap()),
+            "1970-01-01T00:00:00.000Z  n1  a\\u{a}  x  in   PUBLISH      qos=0  \\u{1b}"
+        );
     }
 }

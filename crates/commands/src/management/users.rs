@@ -7,29 +7,17 @@ use super::{
         UserRoleArguments, UsersCommand,
     },
 };
+use rollcall_api_model::{GivenPassword, GivenUser, Users};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
 use serde_json::json;
 use std::io;
 
 /// The number of users per request.
 const PAGE_SIZE: u64 = 1000;
-
-#[derive(Deserialize)]
-struct Page {
-    users: Vec<User>,
-    next: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct User {
-    username: String,
-    role: String,
-}
 
 pub fn run(command: &UsersCommand) -> Result<(), Failure> {
     match command {
@@ -49,7 +37,7 @@ fn list(arguments: &ListArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let (mut users, mut after) = (Vec::new(), String::new());
     loop {
-        let page: Page = api.read(&format!("users?limit={PAGE_SIZE}{after}"))?;
+        let page: Users = api.read(&format!("users?limit={PAGE_SIZE}{after}"))?;
         users.extend(page.users);
         match page.next {
             Some(next) => after = format!("&after={}", encode_segment(&next)),
@@ -60,13 +48,13 @@ fn list(arguments: &ListArguments) -> Result<(), Failure> {
         let users: Vec<_> = users.iter().map(|user| json!({"username": user.username, "role": user.role})).collect();
         return output::json_list("users", &users, arguments.api.json_lines);
     }
-    let rows: Vec<Vec<String>> = users.into_iter().map(|user| vec![user.username, user.role]).collect();
+    let rows: Vec<Vec<String>> = users.into_iter().map(|user| vec![user.username, user.role.to_string()]).collect();
     output::print(output::table(&["user", "role"], &rows, &mut Vec::new(), true))
 }
 
 fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
-    let (name, role) = (&arguments.name, arguments.role.name());
-    let body = json!({"role": role, "password": password(&arguments.new)?});
+    let (name, role) = (&arguments.name, arguments.role.to_model());
+    let body = json!(GivenUser { username: None, role: Some(role), password: Some(password(&arguments.new)?) });
     // `If-None-Match` prevents overwriting an existing user's password.
     let sent = Api::new(&arguments.api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
     sent.map_err(|failure| match failure.messages() {
@@ -81,11 +69,12 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
 }
 
 fn change_role(arguments: &UserRoleArguments) -> Result<(), Failure> {
-    let (name, role) = (&arguments.name, arguments.role.name());
+    let (name, role) = (&arguments.name, arguments.role.to_model());
     let (api, path) = (Api::new(&arguments.api)?, path(name));
     // Fail if the user does not exist: creating one would require a password.
     api.get(&path)?;
-    api.send(Method::Put, &path, &[("If-Match", "*")], &json!({ "role": role }).to_string())?;
+    let body = json!(GivenUser { role: Some(role), ..GivenUser::default() });
+    api.send(Method::Put, &path, &[("If-Match", "*")], &body.to_string())?;
     let changed = json!({ "username": name, "role": role });
     output::print_result(arguments.api.json, &changed, format_args!("{} has role {role}", printable(name)))
 }
@@ -98,7 +87,7 @@ fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
 }
 
 fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
-    let body = json!({"password": password(&arguments.new)?});
+    let body = json!(GivenPassword { password: password(&arguments.new)? });
     let name = &arguments.name;
     Api::new(&arguments.api)?.send(Method::Put, &format!("{}/password", path(name)), &[], &body.to_string())?;
     let changed = json!({ "username": name, "password_changed": true });

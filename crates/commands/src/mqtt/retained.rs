@@ -5,14 +5,14 @@ use super::{
     codec::{Incoming, PACKET_ID},
     connection::Connection,
     socket::{Advice, Socket},
-    subscribe::{as_json, check_results},
+    subscribe::{check_results, to_model},
 };
 use crate::mqtt_address::Address;
 use clap::Args;
+use rollcall_api_model::Message;
 use rollcall_mqtt_codec::{self as wire, v5};
 use rollcall_terminal::failure::Failure;
 use rollcall_text_files::read_secret_file;
-use serde_json::Value;
 use std::{
     collections::BTreeMap,
     path::PathBuf,
@@ -70,7 +70,7 @@ fn connect(arguments: &OtherBrokerArguments) -> Result<Connection, Failure> {
 
 /// Returns the retained messages in the format of the management API, sorted by topic. The subscription uses QoS 0,
 /// because at higher levels the broker's queue limit can drop messages.
-pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Value>, Failure> {
+pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Message>, Failure> {
     let mut connection = connect(arguments)?;
     let failed = |why| format!("cannot read from {}: {why}", arguments.from);
     let filters = arguments.filter.iter().map(|filter| v5::Filter::new(filter, wire::qos(0))).collect();
@@ -98,5 +98,5 @@ pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Value>, Failu
     if !is_subscribed {
         return Err(Failure::new("the subscription was not acknowledged in time"));
     }
-    Ok(messages.into_values().map(|message| as_json(&message)).collect())
+    Ok(messages.into_values().map(|message| to_model(&message)).collect())
 }

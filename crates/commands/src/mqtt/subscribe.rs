@@ -7,12 +7,13 @@ use super::{
 };
 use crate::payload;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use rollcall_api_model::{Message, Properties, UserProperty};
 use rollcall_mqtt_codec::{self as wire, Ack, QoS, v5};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The timeout for connecting, and again for SUBACK.
@@ -61,8 +62,8 @@ fn print_messages(
                 output::print_stderr(format_args!("subscribed as {}", printable(&connection.client_id)));
             }
             Some(Incoming::Publish(message)) if received < wanted => {
-                let object = as_json(&message);
-                if arguments.json { output::json(object) } else { output::line(as_line(&object)) }?;
+                let object = to_model(&message);
+                if arguments.json { output::json(json!(object)) } else { output::line(as_line(&object)) }?;
                 received += 1;
                 // Acknowledge only what was printed, so that a shared group can redeliver the rest.
                 match message.qos {
@@ -87,44 +88,34 @@ pub(super) fn check_results(filters: &[String], results: Vec<Result<(), String>>
 }
 
 /// Returns the message in the format of the management API.
-pub(super) fn as_json(message: &v5::Publish) -> Value {
+pub(super) fn to_model(message: &v5::Publish) -> Message {
     let all = message.properties.clone().unwrap_or_default();
-    let user_properties: Vec<Value> =
-        all.user_properties.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
-    let mut properties = json!({
-        "payload_format_indicator": all.payload_format_indicator,
-        "message_expiry_interval": all.message_expiry_interval,
-        "content_type": all.content_type,
-        "response_topic": all.response_topic,
-        "correlation_data_base64": all.correlation_data.map(|data| STANDARD.encode(data)),
-        "user_properties": (!user_properties.is_empty()).then_some(user_properties),
-    });
-    if let Some(fields) = properties.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-    }
-    let (field, payload) = match str::from_utf8(&message.payload) {
-        Ok(text) => ("payload", text.to_owned()),
-        Err(_) => ("payload_base64", STANDARD.encode(&message.payload)),
+    let properties = Properties {
+        payload_format_indicator: all.payload_format_indicator,
+        message_expiry_interval: all.message_expiry_interval,
+        content_type: all.content_type,
+        response_topic: all.response_topic,
+        correlation_data_base64: all.correlation_data.map(|data| STANDARD.encode(data)),
+        user_properties: all.user_properties.into_iter().map(|(name, value)| UserProperty { name, value }).collect(),
     };
-    json!({
-        "topic": String::from_utf8_lossy(&message.topic),
-        field: payload,
-        "qos": message.qos as u8,
-        "retain": message.retain,
-        "properties": properties,
-    })
+    let (payload, payload_base64) = match str::from_utf8(&message.payload) {
+        Ok(text) => (Some(text.to_owned()), None),
+        Err(_) => (None, Some(STANDARD.encode(&message.payload))),
+    };
+    let topic = String::from_utf8_lossy(&message.topic).into_owned();
+    Message { topic, payload, payload_base64, qos: message.qos as u8, retain: message.retain, properties }
 }
 
-fn as_line(message: &Value) -> String {
-    format!("{}  {}", printable(message["topic"].as_str().unwrap_or_default()), printable(&payload::text(message)))
+fn as_line(message: &Message) -> String {
+    format!("{}  {}", printable(&message.topic), printable(&payload::text(message)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn message(payload: &'static [u8]) -> Value {
-        as_json(&v5::Publish::new("a/\u{9b}", QoS::AtLeastOnce, payload, None))
+    fn message(payload: &'static [u8]) -> Message {
+        to_model(&v5::Publish::new("a/\u{9b}", QoS::AtLeastOnce, payload, None))
     }
 
     #[test]
@@ -137,6 +128,6 @@ mod tests {
     fn json_keeps_every_byte() {
         let expected =
             json!({"topic": "a/\u{9b}", "payload_base64": "/wA=", "qos": 1, "retain": false, "properties": {}});
-        assert_eq!(message(b"\xff\x00"), expected);
+        assert_eq!(json!(message(b"\xff\x00")), expected);
     }
 }

@@ -2,9 +2,9 @@
 //! the server supports them, which a server other than Rollcall may not.
 
 use crate::{context::Target, port::Port, web_client};
+use rollcall_api_model::{OnlineStatus, ProblemSummary, StatusBatch, StatusBatchEntry, StatusBatchRequest};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::failure::Failure;
-use serde::Deserialize;
 use serde_json::json;
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -98,31 +98,6 @@ pub(super) struct StatusClient {
     batch_unsupported: AtomicBool,
 }
 
-#[derive(Deserialize)]
-struct StatusBody {
-    online: bool,
-}
-
-#[derive(Deserialize)]
-struct BatchBody {
-    results: Vec<BatchEntry>,
-}
-
-/// One result in a batch response. Unlike a single query's response, it has no partition and index.
-#[derive(Deserialize)]
-struct BatchEntry {
-    client_id: String,
-    online: bool,
-    epoch: Option<u64>,
-    node: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Problem {
-    code: String,
-    detail: Option<String>,
-}
-
 impl StatusClient {
     pub(super) fn new(target: &Target, retries: u8, timeout_ms: u64) -> Result<StatusClient, Failure> {
         let (url, authorization) = (&target.url, target.authorization());
@@ -179,7 +154,7 @@ impl StatusClient {
             request = request.header("Authorization", authorization);
         }
         let (response, body) = read_response(request.call(), RESPONSE_BYTES_MAX)?;
-        let StatusBody { online } = serde_json::from_slice(&body).map_err(|_| QueryError::Malformed)?;
+        let OnlineStatus { online } = serde_json::from_slice(&body).map_err(|_| QueryError::Malformed)?;
         let headers = response.headers();
         Ok(ClientStatus {
             online,
@@ -196,14 +171,14 @@ impl StatusClient {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
-        let sent = request.send(json!({ "client_ids": ids }).to_string());
+        let sent = request.send(json!(StatusBatchRequest { client_ids: ids.to_vec() }).to_string());
         let (_, body) = read_response(sent, BATCH_RESPONSE_BYTES_MAX)?;
-        let BatchBody { results } = serde_json::from_slice(&body).map_err(|_| QueryError::Malformed)?;
+        let StatusBatch { results } = serde_json::from_slice(&body).map_err(|_| QueryError::Malformed)?;
         // The results must match the requested ids, or a status could be shown for the wrong client.
         if !results.iter().map(|one| &one.client_id).eq(ids) {
             return Err(QueryError::Malformed);
         }
-        let answer = |one: BatchEntry| ClientStatus {
+        let answer = |one: StatusBatchEntry| ClientStatus {
             online: one.online,
             node: one.node,
             epoch: one.epoch,
@@ -239,16 +214,15 @@ fn read_response(
     let body = response.body_mut().with_config().limit(bytes_max).read_to_vec().map_err(unreachable)?;
     let status = response.status().as_u16();
     if status != 200 {
-        let problem = serde_json::from_slice::<Problem>(&body).ok();
-        let hint = match (status, problem.as_ref().and_then(|problem| problem.detail.as_ref())) {
+        let ProblemSummary { code, detail } = serde_json::from_slice(&body).unwrap_or_default();
+        let hint = match (status, code.as_ref().and(detail)) {
             (404, Some(detail)) => format!("; {detail}"),
             (404, None) => format!("; {}", Port::Data.advice()),
             _ => String::new(),
         };
-        let code = problem.map_or_else(
-            || response.status().canonical_reason().unwrap_or("refused").to_lowercase().replace(' ', "_"),
-            |problem| problem.code,
-        );
+        let code = code.unwrap_or_else(|| {
+            response.status().canonical_reason().unwrap_or("refused").to_lowercase().replace(' ', "_")
+        });
         let retry_after = numeric_header(response.headers(), "retry-after").map(Duration::from_secs);
         return Err(QueryError::Refused { status, code, hint, retry_after });
     }

@@ -2,19 +2,9 @@
 
 use super::event_source::Event;
 use crate::utc::utc;
+use rollcall_api_model::PresenceEventData;
 use rollcall_terminal::output::printable;
-use serde::Deserialize;
 use serde_json::{Value, json};
-
-/// The fields of an event's data that are printed as columns.
-#[derive(Deserialize)]
-struct EventFields {
-    timestamp: u64,
-    clientid: String,
-    online: bool,
-    node: Option<String>,
-    reason: Option<String>,
-}
 
 /// Formats an event as one JSON object.
 pub(super) fn json_line(event: &Event) -> String {
@@ -24,7 +14,7 @@ pub(super) fn json_line(event: &Event) -> String {
 
 /// Formats an event as columns. Returns `None` if the event is not about a client.
 pub(super) fn columns(event: &Event) -> Option<String> {
-    let shown: EventFields = serde_json::from_str(&event.data).ok()?;
+    let shown: PresenceEventData = serde_json::from_str(&event.data).ok()?;
     let state = if shown.online { "online" } else { "offline" };
     let line = format!(
         "{}  {:<24}  {state:<7}  {:<8}  {}",

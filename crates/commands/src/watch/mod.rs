@@ -9,9 +9,9 @@ pub use arguments::WatchArguments;
 
 use crate::{context::Target, port::Port, web_client};
 use event_source::{Event, next_event};
+use rollcall_api_model::{EndEventData, ProblemSummary};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{failure::Failure, output};
-use serde::Deserialize;
 use std::{
     io::{self, BufReader},
     thread,
@@ -53,17 +53,6 @@ enum StreamEnd {
     Unreachable(String),
     /// The node rejected the request, and any other node would too.
     Refused(Failure),
-}
-
-#[derive(Deserialize)]
-struct ErrorBody {
-    code: String,
-    detail: String,
-}
-
-#[derive(Deserialize)]
-struct EndEventData {
-    reason: String,
 }
 
 impl<'a> Watch<'a> {
@@ -188,13 +177,14 @@ impl<'a> Watch<'a> {
 
 /// Classifies a response whose status is not 200.
 fn classify_error(status: u16, body: &[u8]) -> StreamEnd {
-    let said = serde_json::from_slice::<ErrorBody>(body);
-    let detail = said.as_ref().map_or_else(|_| Port::Data.advice().to_owned(), |said| said.detail.clone());
-    match (status, said.map(|said| said.code).as_deref()) {
-        (410, Ok("other_history")) => {
+    let problem: ProblemSummary = serde_json::from_slice(body).unwrap_or_default();
+    let (code, detail) = problem.code.zip(problem.detail).unzip();
+    let detail = detail.unwrap_or_else(|| Port::Data.advice().to_owned());
+    match (status, code.as_deref()) {
+        (410, Some("other_history")) => {
             StreamEnd::Gap("the token belongs to a different history of the cluster".to_owned())
         }
-        (410, Ok(_)) => StreamEnd::Gap("the events have expired".to_owned()),
+        (410, Some(_)) => StreamEnd::Gap("the events have expired".to_owned()),
         (429 | 500..=599, _) => StreamEnd::Interrupted(format!("{status}: {detail}")),
         _ => StreamEnd::Refused(Failure::new(format!("{status}: {detail}"))),
     }

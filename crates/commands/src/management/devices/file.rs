@@ -1,9 +1,10 @@
 //! Checks a CSV or JSON Lines file of device identities, and converts it into the body of an import.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rollcall_api_model::{GivenIdentity, UserProperty};
 use rollcall_identities::{DeviceKey, validate_properties};
 use rollcall_text_files::{Table, column_key, spreadsheet_artifact};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::HashMap;
 
 const CLIENT_ID_COLUMNS: [&str; 2] = ["clientid", "deviceid"];
@@ -11,28 +12,18 @@ const COLUMNS_HINT: &str = "the columns are client_id, primary_key, secondary_ke
 /// The check stops after this many errors.
 const ERRORS_MAX: usize = 20;
 
-/// One line of an import. No `Debug`, because this type holds keys.
-#[derive(Default, Serialize, Deserialize)]
+/// One line of the user's file. Unlike a request, it needs a client id and cannot regenerate keys.
+/// No `Debug`, because this type holds keys.
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
     client_id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     enabled: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     primary_key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     secondary_key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    properties: Option<Vec<Property>>,
-    #[serde(rename = "created_at", skip_serializing)]
+    properties: Option<Vec<UserProperty>>,
+    #[serde(rename = "created_at")]
     _created_at: Option<u64>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Property {
-    name: String,
-    value: String,
 }
 
 #[derive(PartialEq)]
@@ -86,7 +77,16 @@ impl Upload {
         }
         self.body.extend(std::iter::repeat_n(b'\n', number.saturating_sub(self.lines.max(1))));
         self.lines = number;
-        serde_json::to_writer(&mut self.body, &line).map_err(|error| error.to_string())
+        let Line { client_id, enabled, primary_key, secondary_key, properties, .. } = line;
+        let identity = GivenIdentity {
+            client_id: Some(client_id),
+            enabled,
+            primary_key,
+            secondary_key,
+            properties,
+            ..GivenIdentity::default()
+        };
+        serde_json::to_writer(&mut self.body, &identity).map_err(|error| error.to_string())
     }
 }
 
@@ -145,7 +145,7 @@ fn parse_row(number: usize, columns: &[Column], cells: Vec<String>) -> Result<(u
             Column::PrimaryKey => line.primary_key = Some(cell),
             Column::SecondaryKey => line.secondary_key = Some(cell),
             Column::Property(name) => {
-                line.properties.get_or_insert_default().push(Property { name: name.clone(), value: cell })
+                line.properties.get_or_insert_default().push(UserProperty { name: name.clone(), value: cell })
             }
             Column::Unnamed => return Err(format!("line {number}: a cell is in a column without a name")),
             // TDMQ writes 1 for enabled and 2 for disabled.

@@ -3,16 +3,16 @@
 mod file;
 pub(super) mod transfer;
 
-use super::{Api, Method, arguments::ManagementArguments};
+use super::{Api, Method, arguments::ManagementArguments, received::Received};
 use crate::utc::utc;
 use clap::{Args, Subcommand, ValueEnum};
+use rollcall_api_model::{DeviceIdentities, DeviceIdentity, GivenIdentity, KeyName, UserProperty};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use transfer::{ExportArguments, ImportArguments};
 
 /// The number of identities per request.
@@ -73,7 +73,7 @@ pub struct AddArguments {
     device: DeviceArguments,
     /// A user property to add to every message of the device. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
-    property: Vec<Value>,
+    property: Vec<UserProperty>,
 }
 
 #[derive(Args, Debug)]
@@ -91,14 +91,9 @@ enum Key {
     Secondary,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    device_identities: Vec<Value>,
-    next: Option<String>,
-}
-
-fn parse_property(text: &str) -> Result<Value, &'static str> {
-    text.split_once('=').map(|(name, value)| json!({"name": name, "value": value})).ok_or("expected NAME=VALUE")
+fn parse_property(text: &str) -> Result<UserProperty, &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok(UserProperty { name: name.to_owned(), value: value.to_owned() })
 }
 
 pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
@@ -108,16 +103,17 @@ pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
         DevicesCommand::Keys(device) => {
             print(device, &Api::new(&device.api)?.read(&format!("device-keys/{}", encode_segment(&device.id)))?)
         }
-        DevicesCommand::Add(AddArguments { device, property }) => print(
-            device,
-            &put(device, ("If-None-Match", "already has an identity"), &json!({ "properties": property }))?,
-        ),
+        DevicesCommand::Add(AddArguments { device, property }) => {
+            let body = GivenIdentity { properties: Some(property.clone()), ..GivenIdentity::default() };
+            print(device, &put(device, ("If-None-Match", "already has an identity"), &body)?)
+        }
         DevicesCommand::Rotate(RotateArguments { device, key }) => {
             let field = match key {
-                Key::Primary => "primary_key",
-                Key::Secondary => "secondary_key",
+                Key::Primary => KeyName::PrimaryKey,
+                Key::Secondary => KeyName::SecondaryKey,
             };
-            print(device, &put(device, MUST_EXIST, &json!({ "regenerate": [field] }))?)
+            let body = GivenIdentity { regenerate: vec![field], ..GivenIdentity::default() };
+            print(device, &put(device, MUST_EXIST, &body)?)
         }
         DevicesCommand::Enable(device) => set_enabled(device, true),
         DevicesCommand::Disable(device) => set_enabled(device, false),
@@ -142,8 +138,12 @@ type Precondition = (&'static str, &'static str);
 
 const MUST_EXIST: Precondition = ("If-Match", "has no identity");
 
-fn put(device: &DeviceArguments, (header, problem): Precondition, body: &Value) -> Result<Value, Failure> {
-    let sent = Api::new(&device.api)?.send(Method::Put, &device.path(), &[(header, "*")], &body.to_string());
+fn put(
+    device: &DeviceArguments,
+    (header, problem): Precondition,
+    body: &GivenIdentity,
+) -> Result<Received<DeviceIdentity>, Failure> {
+    let sent = Api::new(&device.api)?.send(Method::Put, &device.path(), &[(header, "*")], &json!(body).to_string());
     let response = sent.map_err(|failure| match failure.messages() {
         [why] if why.starts_with("412") => Failure::new(format!("412: {} {problem}", printable(&device.id))),
         _ => failure,
@@ -152,31 +152,27 @@ fn put(device: &DeviceArguments, (header, problem): Precondition, body: &Value) 
 }
 
 fn set_enabled(device: &DeviceArguments, enabled: bool) -> Result<(), Failure> {
-    let identity = put(device, MUST_EXIST, &json!({ "enabled": enabled }))?;
+    let identity = put(device, MUST_EXIST, &GivenIdentity { enabled: Some(enabled), ..GivenIdentity::default() })?.body;
     let changed = json!({"client_id": device.id, "enabled": enabled});
     output::print_result(device.api.json, &changed, format_args!("{} is {}", printable(&device.id), state(&identity)))
 }
 
-fn state(identity: &Value) -> &'static str {
-    if identity["enabled"] == true { "enabled" } else { "disabled" }
+fn state(identity: &DeviceIdentity) -> &'static str {
+    if identity.enabled { "enabled" } else { "disabled" }
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
+fn row(identity: &DeviceIdentity) -> Vec<String> {
+    let properties: Vec<_> = identity.properties.iter().map(|one| format!("{}={}", one.name, one.value)).collect();
+    vec![identity.client_id.clone(), state(identity).to_owned(), utc(identity.created_at), properties.join(", ")]
 }
 
-fn row(identity: &Value) -> Vec<String> {
-    let properties = identity["properties"].as_array().into_iter().flatten();
-    let properties: Vec<_> = properties.map(|one| format!("{}={}", text(&one["name"]), text(&one["value"]))).collect();
-    let created = utc(identity["created_at"].as_u64().unwrap_or_default());
-    vec![text(&identity["client_id"]), state(identity).to_owned(), created, properties.join(", ")]
-}
-
-fn print(device: &DeviceArguments, identity: &Value) -> Result<(), Failure> {
+fn print(device: &DeviceArguments, received: &Received<DeviceIdentity>) -> Result<(), Failure> {
     if device.api.json {
-        return output::json(identity);
+        return output::json(&received.json);
     }
-    let keys = ["primary_key", "secondary_key"].into_iter().filter_map(|name| Some((name, text(identity.get(name)?))));
+    let identity = &received.body;
+    let keys = [("primary_key", &identity.primary_key), ("secondary_key", &identity.secondary_key)];
+    let keys = keys.map(|(name, key)| (name, key.clone().unwrap_or_default()));
     let mut fields = HEADER.into_iter().zip(row(identity)).chain(keys).filter(|(_, value)| !value.is_empty());
     fields.try_for_each(|(name, value)| output::line(format_args!("{name:<15}{}", printable(&value))))
 }
@@ -187,15 +183,15 @@ fn list(arguments: &ListArguments) -> Result<(), Failure> {
     let (mut left, mut after, mut widths) = (arguments.limit.unwrap_or(usize::MAX), Some(String::new()), Vec::new());
     while let Some(from) = after.take().filter(|_| left > 0) {
         let query = format!("limit={}&prefix={prefix}&after={}", left.min(PAGE_SIZE), encode_segment(&from));
-        let Page { device_identities, next } = api.read(&format!("device-identities?{query}"))?;
+        let page: Received<DeviceIdentities> = api.read(&format!("device-identities?{query}"))?;
         match arguments.api.json {
-            true => device_identities.iter().try_for_each(output::json)?,
+            true => page.print_json_lines()?,
             false => {
-                let rows: Vec<_> = device_identities.iter().map(row).collect();
+                let rows: Vec<_> = page.body.device_identities.iter().map(row).collect();
                 output::print(output::table(&HEADER, &rows, &mut widths, from.is_empty()))?;
             }
         }
-        (left, after) = (left.saturating_sub(device_identities.len()), next);
+        (left, after) = (left.saturating_sub(page.body.device_identities.len()), page.body.next);
     }
     Ok(())
 }

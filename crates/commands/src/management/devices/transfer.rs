@@ -2,14 +2,15 @@
 
 use super::file::Upload;
 use crate::{
-    management::{Api, arguments::ManagementArguments},
+    management::{Api, arguments::ManagementArguments, received::Received},
     partial_file::PartialFile,
 };
 use clap::Args;
 use indicatif::ProgressBar;
+use rollcall_api_model::Imported;
 use rollcall_terminal::{failure::Failure, output};
 use rollcall_text_files::decode_text;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
     fs::File,
     io::{self, BufRead as _, BufReader, BufWriter, Read, Write},
@@ -83,9 +84,14 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     let response =
         streaming_api(&arguments.api)?.post_file("device-identities", bytes, SendBody::from_reader(&mut body));
     progress.finish_and_clear();
-    let totals: Value = serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))?;
-    let (created, updated, unchanged) = (&totals["created"], &totals["updated"], &totals["unchanged"]);
-    output::print_result(as_json, &totals, format_args!("{created} created, {updated} updated, {unchanged} unchanged"))
+    let totals: Received<Imported> =
+        serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))?;
+    let Imported { created, updated, unchanged } = totals.body;
+    output::print_result(
+        as_json,
+        &totals.json,
+        format_args!("{created} created, {updated} updated, {unchanged} unchanged"),
+    )
 }
 
 pub(super) fn export(arguments: &ExportArguments) -> Result<(), Failure> {

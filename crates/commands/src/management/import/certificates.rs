@@ -7,6 +7,7 @@ use super::{
     summary::Summary,
 };
 use crate::management::Method;
+use rollcall_api_model::GivenCertificate;
 use rollcall_import::certificates::{self, Certificate};
 use rollcall_terminal::failure::Failure;
 
@@ -27,7 +28,8 @@ pub(super) fn import(arguments: &CertificatesArguments) -> Result<(), Failure> {
 
 fn register(cluster: &Cluster, certificates: Vec<Certificate>, summary: &mut Summary) -> Result<(), Failure> {
     for Certificate { at, body } in progress_bar(KIND, certificates.len()).wrap_iter(certificates.into_iter()) {
-        summary.record(KIND, &at, "registered", cluster.write(Method::Post, KIND, body)?);
+        let body = GivenCertificate { dry_run: cluster.dry_run, ..body };
+        summary.record(KIND, &at, "registered", cluster.write(Method::Post, KIND, &body)?);
     }
     Ok(())
 }

@@ -4,6 +4,10 @@ use super::arguments::TargetArguments;
 use crate::management::{Api, Method};
 use indicatif::{ProgressBar, ProgressStyle};
 use rollcall_terminal::{failure::Failure, output};
+use serde::{
+    Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::{Value, json};
 use std::{thread, time::Duration};
 
@@ -33,24 +37,26 @@ impl Cluster {
     }
 
     /// Returns `None` for 404.
-    pub(super) fn get(&self, path: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failure> {
         match retry(|| self.api.get(path)) {
             Err(failure) if status(&failure) == Some(404) => Ok(None),
             response => response.map(Some),
         }
     }
 
-    pub(super) fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, Failure> {
-        let body = body.to_string();
+    pub(super) fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, Failure> {
+        let body = json!(body).to_string();
         retry(|| self.api.send(method, path, &[], &body))
     }
 
-    /// Writes one item; in a dry run the cluster only validates it.
-    pub(super) fn write(&self, method: Method, path: &str, mut body: Value) -> Result<ItemResult, Failure> {
-        if self.dry_run {
-            body["dry_run"] = true.into();
-        }
-        item_result(self.send(method, path, &body))
+    /// Writes one item. The caller copies [`Self::dry_run`] into the body, so that a dry run only validates it.
+    pub(super) fn write(&self, method: Method, path: &str, body: &impl Serialize) -> Result<ItemResult, Failure> {
+        item_result(self.send(method, path, body))
     }
 
     /// Returns false if the cluster has not adopted format 8, or the node runs an earlier release. The dry run stores
@@ -75,7 +81,7 @@ impl Cluster {
 /// An error means that only this item is rejected, and the import continues.
 pub(super) type ItemResult = Result<(), String>;
 
-fn item_result(response: Result<Value, Failure>) -> Result<ItemResult, Failure> {
+fn item_result(response: Result<IgnoredAny, Failure>) -> Result<ItemResult, Failure> {
     match response {
         Err(failure) if matches!(status(&failure), Some(400 | 409 | 413 | 422)) => {
             Ok(Err(failure.messages().join("; ")))
@@ -89,7 +95,7 @@ fn status(failure: &Failure) -> Option<u16> {
     failure.messages().first()?.split_once(':')?.0.parse().ok()
 }
 
-fn retry(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Result<Value, Failure> {
+fn retry<T: DeserializeOwned>(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Result<T, Failure> {
     let mut response = call();
     for _ in 0..RETRIES_MAX {
         if !response.as_ref().is_err_and(|failure| matches!(status(failure), Some(429 | 503))) {
@@ -99,10 +105,11 @@ fn retry(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Result<Value, Failure> 
         thread::sleep(RETRY_PAUSE);
         response = call();
     }
-    match response?.as_slice() {
-        [] => Ok(Value::Null),
-        body => serde_json::from_slice(body).map_err(|_| Failure::new("the response is not JSON")),
-    }
+    let json = match response?.as_slice() {
+        [] => Value::Null,
+        body => serde_json::from_slice(body).map_err(|_| Failure::new("the response is not JSON"))?,
+    };
+    serde_json::from_value(json).map_err(|error| Failure::new(format!("unexpected response: {error}")))
 }
 
 /// Returns a bar that is hidden unless standard error is a terminal, and is cleared when it is dropped.

@@ -8,10 +8,11 @@ use super::{
     users,
 };
 use crate::management::Method;
+use rollcall_api_model::{GivenPolicyImport, ImportedPolicies, Policies, Resources};
 use rollcall_client::http::encode_segment;
 use rollcall_import::{Plan, Policy, PolicySet, Resource, mosquitto::is_earlier_import};
 use rollcall_terminal::failure::Failure;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub(super) fn count_valid(plan: &Plan, summary: &mut Summary) {
     summary.count("users", "valid", plan.users.len());
@@ -38,14 +39,15 @@ pub(super) fn apply(
     if conflicts.prune {
         check_all_users_known(plan, summary)?;
     }
-    let stored = cluster.get("policies")?.map(|mut list| list["policies"].take()).unwrap_or_default();
-    let stored: Vec<Policy> =
-        serde_json::from_value(stored).map_err(|_| Failure::new("the response is not a list of policies"))?;
+    let stored: Vec<Policy> = cluster
+        .get::<Policies>("policies")?
+        .and_then(|list| list.policies.into_iter().map(|policy| Policy::try_from(policy).ok()).collect())
+        .ok_or_else(|| Failure::new("the response is not a list of policies"))?;
     if let Some(set) = &plan.policies {
         let preview = send_policies(cluster, set, conflicts.replace, true)?;
         check_conflicts(plan, set, &stored, &preview, conflicts, summary)?;
         let response = if cluster.dry_run { preview } else { send_policies(cluster, set, conflicts.replace, false)? };
-        let result = ["created", "replaced"].into_iter().find(|result| response["result"] == *result);
+        let result = ["created", "replaced"].into_iter().find(|result| response.result == *result);
         summary.count("policies", result.unwrap_or("unchanged"), set.policies.len());
     } else if let Some(user) = plan.users.first() {
         let at = rollcall_import::Location { line: None, ..user.at.clone() };
@@ -65,8 +67,14 @@ pub(super) fn apply(
     if conflicts.prune { prune(cluster, plan, &not_stored, summary) } else { Ok(()) }
 }
 
-fn send_policies(cluster: &Cluster, set: &PolicySet, replace: bool, dry_run: bool) -> Result<Value, Failure> {
-    let body = json!({"prefix": set.prefix, "policies": set.policies, "replace": replace, "dry_run": dry_run});
+fn send_policies(
+    cluster: &Cluster,
+    set: &PolicySet,
+    replace: bool,
+    dry_run: bool,
+) -> Result<ImportedPolicies, Failure> {
+    let policies = set.policies.iter().cloned().map(Into::into).collect();
+    let body = GivenPolicyImport { prefix: set.prefix.to_owned(), policies, place: None, replace, dry_run };
     cluster.send(Method::Post, "policies", &body)
 }
 
@@ -75,17 +83,17 @@ fn check_conflicts(
     plan: &Plan,
     set: &PolicySet,
     stored: &[Policy],
-    preview: &Value,
+    preview: &ImportedPolicies,
     conflicts: &ConflictArguments,
     summary: &mut Summary,
 ) -> Result<(), Failure> {
-    if preview["result"] == "exists" {
+    if preview.result == "exists" {
         return Err(Failure::new(format!(
             "nothing was imported: the stored policies named {}* differ from those that {} and the other given files yield; use --replace to overwrite them",
             set.prefix, set.at
         )));
     }
-    let place = preview["place"].as_u64().and_then(|place| usize::try_from(place).ok()).unwrap_or(stored.len());
+    let place = preview.place;
     let wider = plan.wider_policies(stored, place).join(", ");
     if !wider.is_empty() && !conflicts.keep_policies {
         return Err(Failure::new(format!(
@@ -110,9 +118,8 @@ fn put_resources(
     let (mut remaining, mut not_stored) = (Vec::<String>::new(), Vec::new());
     let replaces_earlier = conflicts.replace && conflicts.prune;
     for kind in ["sinks", "sources"].into_iter().filter(|_| !replaces_earlier && !plan.resources.is_empty()) {
-        let list = cluster.get(kind)?.unwrap_or_default();
-        let items = list["items"].as_array().into_iter().flatten();
-        remaining.extend(items.filter_map(|item| item["name"].as_str().map(str::to_owned)));
+        let items = cluster.get::<Resources>(kind)?.into_iter().flat_map(|list| list.items);
+        remaining.extend(items.map(|item| item.name));
     }
     remaining.retain(|stored| plan.resources.iter().all(|planned| planned.name != *stored));
     for resource in &plan.resources {
@@ -137,7 +144,7 @@ fn put_resources(
 fn put_resource(cluster: &Cluster, resource: &Resource, replace: bool, summary: &mut Summary) -> Result<bool, Failure> {
     let Resource { at, kind, name, body } = resource;
     let path = format!("{kind}/{}", encode_segment(name));
-    let stored = cluster.get(&path)?;
+    let stored = cluster.get::<Value>(&path)?;
     match stored.as_ref().filter(|_| !replace) {
         Some(stored) if has_fields(stored, body) => {
             summary.count(kind, "unchanged", 1);
@@ -150,7 +157,11 @@ fn put_resource(cluster: &Cluster, resource: &Resource, replace: bool, summary: 
         }
         None => {
             let result = if stored.is_some() { "replaced" } else { "created" };
-            let written = cluster.write(Method::Put, &path, body.clone())?;
+            let mut document = body.clone();
+            if cluster.dry_run {
+                document["dry_run"] = true.into();
+            }
+            let written = cluster.write(Method::Put, &path, &document)?;
             let is_stored = written.is_ok();
             summary.record(kind, at, result, written);
             Ok(is_stored)

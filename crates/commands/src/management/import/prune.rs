@@ -1,13 +1,13 @@
 //! Implements `--prune`: deletes the users and bridges that the imported files do not contain.
 
 use super::{cluster::Cluster, summary::Summary};
+use rollcall_api_model::{Resources, Role, SinkStatus, Users};
 use rollcall_client::http::encode_segment;
 use rollcall_import::{
     Location, Plan, Severity,
     mosquitto::{is_bridge_resource, is_earlier_import},
 };
 use rollcall_terminal::failure::Failure;
-use serde_json::Value;
 use std::collections::HashSet;
 
 /// The maximum page size of `GET /users`.
@@ -41,8 +41,8 @@ pub(super) fn prune(
     }
     let Some(at) = &plan.bridges_from else { return Ok(()) };
     for kind in BRIDGE_KINDS {
-        let stored = cluster.get(kind)?.unwrap_or_default();
-        for name in items(&stored["items"]).filter_map(|item| item["name"].as_str()) {
+        let Some(stored) = cluster.get::<Resources>(kind)? else { continue };
+        for name in stored.items.iter().map(|item| item.name.as_str()) {
             let is_planned = plan.resources.iter().any(|kept| kept.kind == kind && kept.name == name);
             if is_planned || !is_bridge_resource(name) {
                 continue;
@@ -61,20 +61,20 @@ pub(super) fn prune(
 }
 
 fn has_records(cluster: &Cluster, sink: &str) -> Result<bool, Failure> {
-    let status = cluster.get(&format!("sinks/{}/status", encode_segment(sink)))?.unwrap_or_default();
-    Ok(["pending", "dead"].into_iter().any(|field| status[field].as_u64().is_some_and(|count| count > 0)))
+    let status: SinkStatus = cluster.get(&format!("sinks/{}/status", encode_segment(sink)))?.unwrap_or_default();
+    Ok(status.pending > 0 || status.dead > 0)
 }
 
 fn prune_users(cluster: &Cluster, plan: &Plan, at: &Location, summary: &mut Summary) -> Result<(), Failure> {
     let kept: HashSet<&str> = plan.users.iter().map(|user| user.name.as_str()).collect();
     let mut path = format!("users?limit={USERS_PER_PAGE}");
     loop {
-        let page = cluster.get(&path)?.unwrap_or_default();
-        let clients = items(&page["users"]).filter(|user| user["role"] == "client");
-        for name in clients.filter_map(|user| user["username"].as_str()).filter(|name| !kept.contains(name)) {
+        let page: Users = cluster.get(&path)?.unwrap_or_default();
+        let clients = page.users.iter().filter(|user| user.role == Role::Client);
+        for name in clients.map(|user| user.username.as_str()).filter(|name| !kept.contains(name)) {
             delete(cluster, ("users", name), at, summary)?;
         }
-        let Some(next) = page["next"].as_str() else { return Ok(()) };
+        let Some(next) = &page.next else { return Ok(()) };
         path = format!("users?limit={USERS_PER_PAGE}&after={}", encode_segment(next));
     }
 }
@@ -91,8 +91,4 @@ fn delete(
     }
     summary.record(kind, at, "deleted", deleted);
     Ok(())
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }

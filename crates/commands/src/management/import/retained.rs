@@ -6,10 +6,10 @@ use super::{
     summary::Summary,
 };
 use crate::{management::Method, mqtt};
+use rollcall_api_model::{GivenMessage, Message};
 use rollcall_client::http::encode_segment;
 use rollcall_import::Location;
 use rollcall_terminal::failure::Failure;
-use serde_json::Value;
 
 const KIND: &str = "retained";
 /// A retained message must fit into a log operation of 2 MiB, together with its topic and properties.
@@ -31,18 +31,28 @@ pub(super) fn import(arguments: &RetainedArguments) -> Result<(), Failure> {
     summary.finish(&arguments.target, result)
 }
 
-fn publish(cluster: &Cluster, messages: Vec<Value>, summary: &mut Summary) -> Result<(), Failure> {
-    for mut message in progress_bar(KIND, messages.len()).wrap_iter(messages.into_iter()) {
-        let at = Location { file: message["topic"].as_str().unwrap_or_default().into(), line: None };
+fn publish(cluster: &Cluster, messages: Vec<Message>, summary: &mut Summary) -> Result<(), Failure> {
+    for message in progress_bar(KIND, messages.len()).wrap_iter(messages.into_iter()) {
+        let at = Location { file: message.topic.as_str().into(), line: None };
         if at.file.starts_with('$') {
             summary.report.skipped(&at, "topics that start with $ belong to the broker");
         } else if payload_bytes(&message) > PAYLOAD_BYTES_MAX {
             summary.report.skipped(&at, format!("the payload is larger than {PAYLOAD_BYTES_MAX} bytes"));
-        } else if cluster.get(&format!("retained/{}", encode_segment(&at.file)))?.is_some() {
+        } else if cluster.get::<Message>(&format!("retained/{}", encode_segment(&at.file)))?.is_some() {
             summary.count(KIND, "kept", 1);
         } else {
-            message["qos"] = 1.into();
-            let written = cluster.write(Method::Post, "messages", message).inspect_err(|_| {
+            let Message { topic, payload, payload_base64, retain, properties, .. } = message;
+            let body = GivenMessage {
+                topic,
+                payload,
+                payload_base64,
+                qos: 1,
+                retain,
+                client_id: None,
+                properties,
+                dry_run: cluster.dry_run,
+            };
+            let written = cluster.write(Method::Post, "messages", &body).inspect_err(|_| {
                 summary.report.skipped(&at, "the import stopped at this topic; later topics are not copied");
             })?;
             summary.record(KIND, &at, "created", written);
@@ -51,7 +61,7 @@ fn publish(cluster: &Cluster, messages: Vec<Value>, summary: &mut Summary) -> Re
     Ok(())
 }
 
-fn payload_bytes(message: &Value) -> usize {
-    let length = |field: &str| message[field].as_str().map_or(0, str::len);
-    length("payload") + length("payload_base64") / 4 * 3
+fn payload_bytes(message: &Message) -> usize {
+    let length = |field: &Option<String>| field.as_ref().map_or(0, String::len);
+    length(&message.payload) + length(&message.payload_base64) / 4 * 3
 }
