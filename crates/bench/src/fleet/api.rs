@@ -1,5 +1,6 @@
 //! A JSON client for one HTTP listener of the cluster. It fails over between nodes, because any of them may be down.
 
+use rollcall_api_model::ProblemSummary;
 use rollcall_client::http::{ExchangeError, HttpConnection, PlainUrl};
 use rollcall_terminal::failure::Failure;
 use serde_json::Value;
@@ -54,8 +55,10 @@ impl Api {
                 Ok((200..=299, body)) => return Ok(body),
                 Ok((404, body)) if method == "DELETE" => return Ok(body),
                 Ok((status, body)) => {
-                    let detail = body["detail"].as_str().unwrap_or("unexpected response");
-                    let is_temporary = matches!(status, 429 | 502..=504) && body["code"] != "too_many_auth_failures";
+                    let ProblemSummary { code, detail } = serde_json::from_value(body).unwrap_or_default();
+                    let detail = detail.as_deref().unwrap_or("unexpected response");
+                    let is_temporary =
+                        matches!(status, 429 | 502..=504) && code.as_deref() != Some("too_many_auth_failures");
                     (format!("{status}: {detail}"), is_temporary)
                 }
                 Err(error) => (error.to_string(), self.has_responded || attempts < self.nodes.len()),

@@ -4,9 +4,14 @@ use super::{
     api::Api,
     plan::{RunId, password_hash},
 };
+use rollcall_api_model::{
+    GivenImportedUser, GivenUserDeletion, GivenUserImport, ImportedUsers, RetainedMessages, Sessions, StatusBatch,
+    StatusBatchRequest, Users,
+};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::failure::Failure;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use tokio::task::JoinSet;
 
 /// Far below the API's limit, because a batch must fit into one node's share of the message quota.
@@ -24,16 +29,20 @@ fn unexpected(path: &str) -> Failure {
     Failure::new(format!("unexpected response from {path}; check that the URLs belong to a Rollcall cluster"))
 }
 
+async fn read<T: DeserializeOwned>(api: &mut Api, method: &str, path: &str, body: &str) -> Result<T, Failure> {
+    serde_json::from_value(api.call(method, path, body).await?).map_err(|_| unexpected(path))
+}
+
 /// Returns the status of the first `devices` devices.
 pub(super) async fn query_status(api: &mut Api, run: &RunId, devices: u32) -> Result<Vec<bool>, Failure> {
     const PATH: &str = "/client-ids/status";
     let mut online = Vec::new();
     for first in (0..devices).step_by(STATUS_BATCH as usize) {
         let ids: Vec<String> = (first..devices.min(first + STATUS_BATCH)).map(|number| run.device_id(number)).collect();
-        let response = api.call("POST", PATH, &json!({ "client_ids": ids }).to_string()).await?;
-        for index in 0..ids.len() {
-            online.push(response["results"][index]["online"].as_bool().ok_or_else(|| unexpected(PATH))?);
-        }
+        let request = StatusBatchRequest { client_ids: ids };
+        let response: StatusBatch = read(api, "POST", PATH, &json!(request).to_string()).await?;
+        let results = response.results.get(..request.client_ids.len()).ok_or_else(|| unexpected(PATH))?;
+        online.extend(results.iter().map(|result| result.online));
     }
     Ok(online)
 }
@@ -62,11 +71,15 @@ pub(super) async fn create_users(api: &mut Api, run: &RunId, key: &[u8; 32], dev
 
 async fn import(api: &mut Api, names: &[String], key: &[u8; 32], dry_run: bool) -> Result<(), Failure> {
     const PATH: &str = "/api/v1/users";
-    let user = |name: &String| json!({ "username": name, "password_hash": password_hash(key, name) });
-    let body = json!({ "users": names.iter().map(user).collect::<Value>(), "replace": false, "dry_run": dry_run });
-    let response = api.call("POST", PATH, &body.to_string()).await?;
+    let user = |name: &String| GivenImportedUser {
+        username: name.clone(),
+        password: None,
+        password_hash: Some(password_hash(key, name)),
+    };
+    let body = json!(GivenUserImport { users: names.iter().map(user).collect(), replace: false, dry_run });
+    let response: ImportedUsers = read(api, "POST", PATH, &body.to_string()).await?;
     for (index, name) in names.iter().enumerate() {
-        match response["users"][index]["result"].as_str().ok_or_else(|| unexpected(PATH))? {
+        match response.users.get(index).ok_or_else(|| unexpected(PATH))?.result.as_str() {
             // A retried request finds its own users unchanged.
             "created" | "unchanged" => {}
             result => return Err(Failure::new(format!("cannot create the user {name}: {result}"))),
@@ -78,9 +91,9 @@ async fn import(api: &mut Api, names: &[String], key: &[u8; 32], dry_run: bool) 
 /// Deletes the run's sessions, users and retained messages, and returns their number.
 pub(super) async fn delete_run(api: &mut Api, run: &RunId) -> Result<usize, Failure> {
     let names = run.name_prefix();
-    let sessions = list_sorted(api, "sessions", "client_id", &names).await?;
+    let sessions = list_sorted(api, "sessions", client_ids, &names).await?;
     let sessions = delete_all(api, "sessions", &sessions).await?;
-    let users = list_sorted(api, "users", "username", &names).await?;
+    let users = list_sorted(api, "users", usernames, &names).await?;
     let users = delete_users(api, &users).await?;
     // Last, because deleting a session can publish its will.
     Ok(sessions + users + delete_retained(api, &run.topic_prefix()).await?)
@@ -99,18 +112,34 @@ async fn delete_users(api: &mut Api, names: &[String]) -> Result<usize, Failure>
 }
 
 async fn delete_user_batch(api: &mut Api, names: &[String]) -> Result<(), Failure> {
-    api.call("POST", "/api/v1/user-deletions", &json!({ "usernames": names }).to_string()).await.map(drop)
+    let body = json!(GivenUserDeletion { usernames: names.to_vec() });
+    api.call("POST", "/api/v1/user-deletions", &body.to_string()).await.map(drop)
 }
 
-/// Returns the values of `key` that have the prefix, from a collection that is sorted by that key.
-async fn list_sorted(api: &mut Api, collection: &str, key: &str, prefix: &str) -> Result<Vec<String>, Failure> {
+/// The names on a page, and the cursor of the next page.
+type NamePage = (Vec<String>, Option<String>);
+
+fn client_ids(page: Sessions) -> NamePage {
+    (page.sessions.into_iter().map(|session| session.client_id).collect(), page.next)
+}
+
+fn usernames(page: Users) -> NamePage {
+    (page.users.into_iter().map(|user| user.username).collect(), page.next)
+}
+
+/// Returns the names that have the prefix, from a collection that is sorted by name.
+async fn list_sorted<T: DeserializeOwned>(
+    api: &mut Api,
+    collection: &str,
+    names_of: fn(T) -> NamePage,
+    prefix: &str,
+) -> Result<Vec<String>, Failure> {
     let (mut after, mut found) = (prefix.to_owned(), Vec::new());
     loop {
         let path = format!("/api/v1/{collection}?limit={PAGE_SIZE}&after={}", encode_segment(&after));
-        let page = api.call("GET", &path, "").await?;
-        let names = names_with_prefix(&page[collection], key, prefix).ok_or_else(|| unexpected(&path))?;
-        found.extend(names.into_iter().map(str::to_owned));
-        match page["next"].as_str() {
+        let (names, next) = names_of(read(api, "GET", &path, "").await?);
+        found.extend(names_with_prefix(names, prefix));
+        match next.as_deref() {
             Some(next) if next.starts_with(prefix) && next > after.as_str() => next.clone_into(&mut after),
             _ => return Ok(found),
         }
@@ -121,23 +150,16 @@ async fn delete_retained(api: &mut Api, prefix: &str) -> Result<usize, Failure> 
     let (mut cursor, mut deleted) = (String::new(), 0);
     loop {
         let path = format!("/api/v1/retained?limit={PAGE_SIZE}&prefix={}{cursor}", encode_segment(prefix));
-        let page = api.call("GET", &path, "").await?;
-        let topics = names_with_prefix(&page["retained"], "topic", prefix).ok_or_else(|| unexpected(&path))?;
+        let page: RetainedMessages = read(api, "GET", &path, "").await?;
+        let topics = names_with_prefix(page.retained.into_iter().map(|message| message.topic), prefix);
         deleted += delete_all(api, "retained", &topics).await?;
-        let Some(next) = page["cursor"].as_str() else { return Ok(deleted) };
+        let Some(next) = &page.cursor else { return Ok(deleted) };
         cursor = format!("&cursor={}", encode_segment(next));
     }
 }
 
-fn names_with_prefix<'a>(items: &'a Value, key: &str, prefix: &str) -> Option<Vec<&'a str>> {
-    Some(
-        items
-            .as_array()?
-            .iter()
-            .filter_map(|item| item[key].as_str())
-            .filter(|name| name.starts_with(prefix))
-            .collect(),
-    )
+fn names_with_prefix(names: impl IntoIterator<Item = String>, prefix: &str) -> Vec<String> {
+    names.into_iter().filter(|name| name.starts_with(prefix)).collect()
 }
 
 async fn delete_all(api: &Api, collection: &str, names: &[impl AsRef<str>]) -> Result<usize, Failure> {
@@ -165,7 +187,7 @@ mod tests {
     fn only_names_of_the_run_are_selected_for_deletion() {
         let run: RunId = "00000000000a".parse().unwrap();
         let names = [&run.device_id(7), "bench-fleet-00000000000ab", "bench-fleet-00000000000b-7", "user0"];
-        let page = names.iter().map(|name| json!({ "username": name })).collect();
-        assert_eq!(names_with_prefix(&page, "username", &run.name_prefix()).unwrap(), [names[0]]);
+        let page = names.iter().map(ToString::to_string);
+        assert_eq!(names_with_prefix(page, &run.name_prefix()), [names[0]]);
     }
 }
