@@ -1,6 +1,6 @@
 //! Sends one request, and decides whether its response means delivered, rejected or retry.
 
-use super::event::Request;
+use super::{dates::parse_http_date, event::Request};
 use crate::{
     context::Context,
     dial::{CONNECT_TIMEOUT_MAX, connect_error, explain},
@@ -149,7 +149,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     let delay = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).unwrap_or_default(),
+        Err(_) => parse_http_date(text)?.duration_since(SystemTime::now()).unwrap_or_default(),
     };
     Some(delay.min(RETRY_AFTER_MAX))
 }

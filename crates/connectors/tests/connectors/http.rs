@@ -159,6 +159,8 @@ async fn retry_after_is_read_as_seconds_or_as_a_date() {
         ("429 X\r\nretry-after: 7", Some(7)),
         ("503 X\r\nretry-after: Sun, 06 Nov 1994 08:49:37 GMT", Some(0)),
         ("503 X\r\nretry-after: Fri, 31 Dec 9999 23:59:59 GMT", Some(3600)),
+        ("503 X\r\nretry-after: Sun, 6 Nov 1994 08:49:37 GMT", Some(0)),
+        ("503 X\r\nretry-after: Mon, 31 Dec 9999 23:59:60 GMT", Some(3600)),
         ("429 X\r\nretry-after: soon", None),
     ] {
         let server = responding(status).await;
