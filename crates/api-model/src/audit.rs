@@ -1,4 +1,4 @@
-//! The audit log.
+//! The records and pages of the audit log.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Block rules.
+//! The requests and responses for block rules.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
