@@ -73,9 +73,11 @@ enum Command {
         #[arg(long)]
         only: Option<String>,
     },
-    /// Run a stage of CI. `.ci/run` calls `ci checks`, `test` and `ci scenarios`.
-    #[command(subcommand)]
-    Ci(CiStage),
+    /// Run CI, or one of its stages. `.ci/run` calls `ci checks`, `test` and `ci scenarios`.
+    Ci {
+        #[command(subcommand)]
+        stage: Option<CiStage>,
+    },
     /// Run all bug-finding tools in sequence: `verify`, simulations with new seeds, fuzzing, chaos cells, mutants,
     /// drills and long load tests. Continues after a failure, and writes `report.md` to a new directory in
     /// `target/campaign/`.
@@ -286,8 +288,11 @@ fn main() -> ExitCode {
         Command::Fix { only } => (filter_steps(plan::fix(), only.as_deref()), false),
         Command::Demo { once } => return run_demo(once, lints),
         Command::Test => (plan::test(lints), true),
-        Command::Ci(CiStage::Checks) => (plan::ci_checks(), true),
-        Command::Ci(CiStage::Scenarios) => (plan::ci_scenarios(), true),
+        Command::Ci { stage: None } => {
+            ([plan::ci_checks(), plan::test(true), plan::ci_scenarios()].into_iter().flatten().collect(), true)
+        }
+        Command::Ci { stage: Some(CiStage::Checks) } => (plan::ci_checks(), true),
+        Command::Ci { stage: Some(CiStage::Scenarios) } => (plan::ci_scenarios(), true),
         Command::Campaign { minutes, only } => {
             return campaign::run(std::time::Duration::from_secs(60 * minutes), &only);
         }
