@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod certificate_error;
 pub mod config_file;
 pub mod context;
 pub mod management;

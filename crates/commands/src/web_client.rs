@@ -47,14 +47,14 @@ pub(crate) fn describe_error(error: &ureq::Error, port: Port) -> String {
         ureq::Error::Io(error) => error.to_string(),
         error => error.to_string(),
     };
+    if let Some(advice) = crate::certificate_error::advice(&text, "--ca-file") {
+        return format!("{text}; {advice}");
+    }
     let cause = match error {
         ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => {
             return format!("{text}; check that the node is running and that --url is correct");
         }
         ureq::Error::Timeout(_) => return format!("{text}; the node did not respond in time"),
-        _ if text.contains("UnknownIssuer") => {
-            return format!("{text}; the server's certificate is not signed by a trusted authority; use --ca-file");
-        }
         _ if text.contains("corrupt message") => "this port does not use TLS, so use http://; ",
         // A TLS listener responds to plain HTTP with an alert.
         ureq::Error::Protocol(_) => "the response is not HTTP, so use https:// if this port uses TLS; ",

@@ -8,6 +8,7 @@ use rollcall_client::http::basic;
 use rollcall_terminal::{account::AccountArguments, failure::Failure};
 use std::{
     env,
+    ffi::OsString,
     path::{Path, PathBuf},
 };
 
@@ -32,7 +33,7 @@ pub(crate) struct HttpLoginArguments {
     /// PEM file with the certificate authorities to trust for HTTPS, instead of the public ones. By default the
     /// context's.
     #[arg(long, value_name = "FILE", env = CA_FILE_VARIABLE)]
-    pub(crate) ca_file: Option<PathBuf>,
+    ca_file: Option<OsString>,
 }
 
 /// An address with the credentials that may be sent to it. It has no `Debug`, because it holds secrets.
@@ -92,13 +93,18 @@ impl LoginArguments {
 }
 
 impl HttpLoginArguments {
+    /// An empty value counts as none, as it does for the token.
+    pub(crate) fn ca_file(&self) -> Option<PathBuf> {
+        self.ca_file.as_ref().filter(|file| !file.is_empty()).map(PathBuf::from)
+    }
+
     pub(crate) fn target(&self, port: Port, url: Option<&str>) -> Result<Target, Failure> {
         let is_flag = |value: &Option<String>, variable| value.is_some() && *value != env::var(variable).ok();
         // `--user` takes precedence over a token in the environment, as any flag does over a variable.
         let prefers_user =
             is_flag(&self.login.account.user, "ROLLCALL_USER") && !is_flag(&self.token, "ROLLCALL_TOKEN");
         let token = self.token.as_deref().map(str::trim).filter(|token| !token.is_empty() && !prefers_user);
-        self.login.resolve(port, url, token, self.ca_file.clone())
+        self.login.resolve(port, url, token, self.ca_file())
     }
 }
 

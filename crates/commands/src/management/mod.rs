@@ -185,7 +185,7 @@ impl Api {
             // The context is ignored: it may point to another machine, which must not receive this proof.
             Some(file) => {
                 let url = given.unwrap_or(Port::Admin.default_url());
-                let ca_file = arguments.login.ca_file.clone();
+                let ca_file = arguments.login.ca_file();
                 (url.to_owned(), Some(node_authorization(file, url, ca_file.as_deref())?), ca_file)
             }
             None => {

@@ -2,7 +2,7 @@
 
 use crate::mqtt_address::Address;
 use rollcall_outbound_tls::ClientTls;
-use rustls::{CertificateError, ClientConnection, pki_types::ServerName};
+use rustls::{ClientConnection, pki_types::ServerName};
 use std::{
     io::{self, ErrorKind, Read, Write},
     net::{TcpStream, ToSocketAddrs},
@@ -87,10 +87,10 @@ fn tls_client(address: &Address, ca_file: Option<&Path>, advice: Advice) -> Resu
 }
 
 fn explain_handshake(error: &io::Error, advice: Advice) -> String {
+    if let Some(remedy) = crate::certificate_error::advice(&error.to_string(), advice.ca_option) {
+        return format!("the TLS handshake failed: {error}; {remedy}");
+    }
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            format!("the server's certificate is not signed by a trusted authority; use {}", advice.ca_option)
-        }
         Some(rustls::Error::InvalidMessage(_)) | None => {
             let what = if is_timeout(error) { "timed out" } else { "failed" };
             format!("the TLS handshake {what}; use mqtt:// for a port without TLS; {}", advice.port)

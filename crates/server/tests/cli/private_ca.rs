@@ -76,6 +76,7 @@ fn commands_trust_a_private_ca_from_the_flag_or_the_environment() {
         "pub a b --url mqtts://ADDRESS",
     ] {
         server.assert_untrusted(&mut server.command(line));
+        server.assert_untrusted(server.command(line).env("ROLLCALL_CA_FILE", ""));
         server.assert_trusted(server.command(line).args(["--ca-file", "ca.pem"]));
         server.assert_trusted(server.command(line).env("ROLLCALL_CA_FILE", "ca.pem"));
     }
