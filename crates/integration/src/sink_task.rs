@@ -17,7 +17,7 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     if !settings.enabled {
         return std::future::pending().await;
     }
-    let log = ReplicatedLog::new(leader.clone(), name.clone());
+    let log = ReplicatedLog::new(leader.clone(), name.clone(), settings.clone());
     if let SinkTarget::Mqtt(mqtt) = &settings.target
         && let Some(owner) = mqtt.pinned_to(&name)
     {

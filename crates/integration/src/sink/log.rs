@@ -1,9 +1,10 @@
 //! What the sink loop needs from its inbox group, and the implementation on Raft.
 
-use crate::{leader::GroupLeader, resync::ResyncHold, retried_records};
+use crate::{leader::GroupLeader, resync::ResyncHold, retried_records, shared::CHECK_INTERVAL};
 use async_trait::async_trait;
 use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId};
 use rollcall_raft::AppliedPosition;
+use rollcall_resources::integration::CompiledSink;
 use rollcall_types::{EncodedRecord, InboxGroup};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
@@ -58,19 +59,21 @@ pub(crate) struct ReplicatedLog {
     leader: GroupLeader,
     id: SpoolId,
     retries: SpoolId,
+    settings: Arc<CompiledSink>,
     changes: watch::Receiver<AppliedPosition>,
     confirmed_at: Instant,
     hold: ResyncHold,
 }
 
 impl ReplicatedLog {
-    pub(crate) fn new(leader: GroupLeader, name: Arc<str>) -> Self {
+    pub(crate) fn new(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledSink>) -> Self {
         let (id, retries) = (SpoolId::Sink(name.clone()), SpoolId::Retries(name));
         ReplicatedLog {
             changes: leader.watch(),
             leader,
             id,
             retries,
+            settings,
             confirmed_at: Instant::now(),
             hold: ResyncHold::default(),
         }
@@ -97,6 +100,10 @@ impl SinkLog for ReplicatedLog {
     async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
         let mut records = self.leader.read(spool, offset, bytes_max).await?;
         if let SpoolId::Sink(name) = &self.id {
+            // These records may follow a correction, so they are left to the task that gets the new settings.
+            while self.leader.node.sinks.load().get(name) != Some(&self.settings) {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
             retried_records::check_again(&self.leader, name, spool, offset, &mut records).await?;
         }
         Ok(records)

@@ -4,7 +4,7 @@ use crate::leader::{GroupLeader, RETRY_DELAY};
 use crate::{shared::CHECK_INTERVAL, unix_ms};
 use async_trait::async_trait;
 use rollcall_inbox::{Advance, SpoolChange, SpoolId};
-use rollcall_resources::integration::{ConnectorError, Source, SourceDeadLetter, SourceRecord};
+use rollcall_resources::integration::{CompiledSource, ConnectorError, Source, SourceDeadLetter, SourceRecord};
 use rollcall_types::EncodedRecord;
 use std::sync::Arc;
 use tokio::time::sleep;
@@ -54,6 +54,7 @@ fn next_batch(letters: impl Iterator<Item = EncodedRecord>, free_bytes: u64) -> 
 pub(super) struct RetryQueue {
     leader: GroupLeader,
     source: Arc<str>,
+    settings: Arc<CompiledSource>,
     /// Removes the letters that were read and are not acknowledged.
     unacknowledged: Option<Advance>,
     /// Those of them that must not be published.
@@ -61,8 +62,14 @@ pub(super) struct RetryQueue {
 }
 
 impl RetryQueue {
-    pub(super) fn new(leader: GroupLeader, source: Arc<str>) -> Self {
-        RetryQueue { leader, source, unacknowledged: None, kept: Vec::new() }
+    pub(super) fn new(leader: GroupLeader, source: Arc<str>, settings: Arc<CompiledSource>) -> Self {
+        RetryQueue { leader, source, settings, unacknowledged: None, kept: Vec::new() }
+    }
+
+    /// A retry often follows a correction at once, before this task is restarted with the new settings.
+    async fn has_current_settings(&self) -> bool {
+        let node = &self.leader.node;
+        node.catch_up.include_committed().await && node.sources.load().get(&self.source) == Some(&self.settings)
     }
 }
 
@@ -81,7 +88,7 @@ impl Source for RetryQueue {
             let read = self.leader.read(&spool, start.offset, BATCH_BYTES).await;
             letters = read.map_err(|error| ConnectorError::new(format!("cannot read the dead letters: {error}")))?;
         }
-        if letters.is_empty() {
+        if letters.is_empty() || !self.has_current_settings().await {
             sleep(CHECK_INTERVAL).await;
             return Ok(Vec::new());
         }

@@ -91,7 +91,7 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
         while leader.spool(&id).pending_records() == 0 {
             sleep(CHECK_INTERVAL).await;
         }
-        let open = || -> Box<dyn Source> { Box::new(RetryQueue::new(leader.clone(), name.clone())) };
+        let open = || -> Box<dyn Source> { Box::new(RetryQueue::new(leader.clone(), name.clone(), settings.clone())) };
         super::consume(retry_host, open, Clock::system(), name.clone(), settings.clone(), limits).await;
     };
     tokio::join!(consume, retry);
