@@ -81,7 +81,7 @@ impl SinkWatch {
 
 #[derive(Default)]
 struct GroupKeys {
-    /// The number and the head of the spool that was read. The head moves when keys recover, so they are then read anew.
+    /// The number and the head of the spool that was read. The head moves when keys recover, so they are read again.
     origin: Option<(u64, u64)>,
     /// The spool's tail at the last read.
     tail: u64,
