@@ -48,6 +48,7 @@ pub use recipients::{MemberChoice, Recipients};
 pub use snapshot::{Sections, Snapshot};
 pub use spool::coverage::{COVERAGE_FORMAT, COVERAGE_HEARTBEAT_MS, Coverage, CoverageChange, CoverageGap};
 pub use spool::pinned::{PinnedChange, ReceiptAction, ReceiptChange};
+pub use spool::placement::{PLACEMENT_FORMAT, Placement, PlacementChange};
 pub use spool::resync::{RESYNC_FORMAT, Resync, ResyncAction, ResyncScan, ResyncUpdate, Resyncs, RuleHistory};
 pub use spool::retries::{Deferred, SinkSpools};
 pub use spool::source_state::{SOURCE_STATE_FORMAT, SourceSession, SourceState};

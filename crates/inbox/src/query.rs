@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Capacity, Subscription};
 use crate::recipients::Recipients;
-use crate::spool::{Spool, SpoolId, coverage::Coverage};
+use crate::spool::{Spool, SpoolId, coverage::Coverage, placement::Placement};
 
 /// The position of a message in the group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -156,6 +156,8 @@ pub enum Query {
     HasResync(Arc<str>),
     /// Returns the backlogs of the congested subscribers and of the listed clients. Added in storage format 8.
     Backlogs(Box<Audience>),
+    /// Returns the placement of a sink. Added in storage format 8.
+    Placement(Arc<str>),
 }
 
 /// The recipients of some messages: the subscribers of their topics, and the clients that they address directly.
@@ -279,6 +281,7 @@ pub enum InboxQueryResponse {
     SlowSubscriber(Option<ClientId>),
     HasResync(bool),
     Backlogs(Vec<ClientBacklog>),
+    Placement(Option<Placement>),
 }
 
 /// The details of a session that are shown to operators.

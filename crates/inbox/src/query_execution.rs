@@ -52,6 +52,7 @@ impl InboxState {
                 self.inbox_of(client_id).and_then(|(_, inbox)| session_view(inbox, now)).into_iter().collect(),
             ),
             Query::Spools => InboxQueryResponse::Spools(self.spools().all().clone().into_iter().collect()),
+            Query::Placement(sink) => InboxQueryResponse::Placement(self.spools().placement(sink).cloned()),
             Query::HasResync(sink) => InboxQueryResponse::HasResync(self.spools().resyncs().has_sink(sink)),
             Query::Coverage => InboxQueryResponse::Coverage(self.spools().coverage().clone()),
             Query::History { spool, from_ms, to_ms } => InboxQueryResponse::History {

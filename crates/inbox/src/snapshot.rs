@@ -20,6 +20,7 @@ use crate::spool::{
     SpoolId, Spools,
     coverage::Coverage,
     pinned::PinnedState,
+    placement::Placement,
     resync::{Resyncs, RuleHistory},
     source_state::SourceState,
 };
@@ -102,6 +103,7 @@ enum Section {
     Pinned(PinnedState),
     Sources(BTreeMap<Arc<str>, SourceState>),
     RuleHistory(RuleHistory),
+    Placements(BTreeMap<Arc<str>, Placement>),
 }
 
 impl Sections {
@@ -119,6 +121,7 @@ impl Sections {
                     | Section::Sources(_)
                     | Section::Pinned(_)
                     | Section::RuleHistory(_)
+                    | Section::Placements(_)
             ),
         })
     }
@@ -162,6 +165,9 @@ impl Snapshot {
         if self.spools.rule_history != RuleHistory::default() {
             sections.push(Section::RuleHistory(self.spools.rule_history.clone()));
         }
+        if !self.spools.placements.is_empty() {
+            sections.push(Section::Placements(self.spools.placements.clone()));
+        }
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -185,6 +191,7 @@ impl Snapshot {
                 Section::Coverage(coverage) => self.spools.coverage = coverage,
                 Section::Pinned(pinned) => self.spools.pinned = pinned,
                 Section::RuleHistory(history) => self.spools.rule_history = history,
+                Section::Placements(placements) => self.spools.placements = placements,
             }
         }
         self

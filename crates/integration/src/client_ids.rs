@@ -5,7 +5,6 @@
 
 use crate::{leader::GroupLeader, shared::CHECK_INTERVAL};
 use rollcall_cluster::ResourceKey;
-use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Health, SOURCE_STATE_FORMAT, SourceSession, SpoolId};
 use rollcall_resources::integration::{
     CompiledSink, MqttSourceSettings, SinkTarget, SourceTarget, TargetSettings as _,
@@ -88,7 +87,7 @@ pub(crate) fn source_problem(name: &str, session: &SourceSession) -> Option<Stri
 /// Returns why the sink must not connect from this group.
 fn sink_problem(leader: &GroupLeader, name: &str, sink: &CompiledSink) -> Option<String> {
     let SinkTarget::Mqtt(mqtt) = &sink.target else { return None };
-    let home = mqtt.pinned_to(name).map(|owner| leader.node.replication.inboxes().group_of(&owner));
+    let home = crate::placement::pinned_group(&leader.node, name, sink);
     if !sink.enabled || home.is_some_and(|home| home != leader.group) {
         return None;
     }

@@ -1,7 +1,8 @@
 //! Keeps one task running for each sink, source and feed of an inbox group, and restarts it when its settings change.
 
 use crate::{
-    client_ids, feeds, leader::GroupLeader, maintenance, shared::CHECK_INTERVAL, sink_task, source, source_state,
+    client_ids, feeds, leader::GroupLeader, maintenance, placement, shared::CHECK_INTERVAL, sink_task, source,
+    source_state,
 };
 use rollcall_resources::integration::{CompiledSink, CompiledSource};
 use rollcall_types::{InboxGroup, PartitionId};
@@ -35,6 +36,14 @@ impl<K: Ord + Clone, S: PartialEq + Clone> Tasks<K, S> {
     }
 }
 
+async fn run_sink(leader: GroupLeader, name: Arc<str>, sink: Arc<CompiledSink>, is_changed: bool) {
+    let task = sink_task::run(leader.clone(), name.clone(), sink.clone(), is_changed);
+    tokio::select! {
+        () = client_ids::guard_sink(leader.clone(), name.clone(), sink.clone(), task) => {}
+        () = placement::keep_stored(&leader, &name, &sink) => {}
+    }
+}
+
 async fn run_source(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledSource>, is_changed: bool) {
     // A disabled source takes its client id too.
     source_state::store(&leader, &name, &settings.target, false).await;
@@ -53,12 +62,7 @@ pub(crate) async fn run(leader: GroupLeader) {
     let reconcile = async {
         loop {
             let wanted = BTreeMap::clone(&node.sinks.load());
-            sinks
-                .reconcile(wanted, |name: Arc<str>, sink: Arc<CompiledSink>, is_changed| {
-                    let task = sink_task::run(leader.clone(), name.clone(), sink.clone(), is_changed);
-                    client_ids::guard_sink(leader.clone(), name, sink, task)
-                })
-                .await;
+            sinks.reconcile(wanted, |name, sink, is_changed| run_sink(leader.clone(), name, sink, is_changed)).await;
             let mut wanted = BTreeMap::clone(&node.sources.load());
             wanted.retain(|name: &Arc<str>, _| source::group_of(node, name) == leader.group);
             sources

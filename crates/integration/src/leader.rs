@@ -23,9 +23,6 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The maximum length of an error that is stored in the group.
 pub(crate) const ERROR_BYTES_MAX: usize = 1_024;
 
-/// The group that each sink was pinned to before the latest change of its settings.
-pub(crate) type PinnedGroups = BTreeMap<Arc<str>, Option<InboxGroup>>;
-
 /// The clients of a group's MQTT sources, by name.
 #[derive(Default)]
 pub(crate) struct SourceClients {
@@ -39,7 +36,6 @@ pub(crate) struct GroupLeader {
     pub(crate) node: Arc<Integration>,
     pub(crate) group: InboxGroup,
     pub(crate) source_clients: Arc<SourceClients>,
-    pub(crate) pinned_groups: Arc<Mutex<PinnedGroups>>,
     hosted: Arc<HostedInboxes>,
     term: u64,
 }
@@ -49,14 +45,7 @@ impl GroupLeader {
     pub(crate) fn of(node: &Arc<Integration>, group: InboxGroup) -> Option<Self> {
         let hosted = node.replication.groups().inbox_replica(group)?;
         let term = hosted.handle().leading_term().filter(|term| *term == hosted.replica().position().term)?;
-        Some(GroupLeader {
-            node: node.clone(),
-            group,
-            source_clients: Arc::default(),
-            pinned_groups: Arc::default(),
-            hosted,
-            term,
-        })
+        Some(GroupLeader { node: node.clone(), group, source_clients: Arc::default(), hosted, term })
     }
 
     pub(crate) fn is_current(&self) -> bool {

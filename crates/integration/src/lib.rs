@@ -23,6 +23,7 @@ mod group_spools;
 mod leader;
 mod maintenance;
 mod metrics;
+mod placement;
 mod resync;
 mod retried_records;
 mod retried_retained;

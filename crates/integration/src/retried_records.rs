@@ -1,10 +1,6 @@
 //! Prepares records for a retry, so that none replaces a newer retained message at another broker.
 
-use crate::{
-    Integration,
-    leader::GroupLeader,
-    retried_retained::{is_current, is_replaced},
-};
+use crate::{Integration, leader::GroupLeader, retried_retained::is_current};
 use futures_util::future::try_join_all;
 use rollcall_contracts::{RetainedPosition, RetainedStore as _};
 use rollcall_inbox::{PinnedChange, Spool, SpoolChange, SpoolId};
@@ -68,27 +64,11 @@ fn unavailable() -> io::Error {
     io::Error::other("the retained messages are unavailable")
 }
 
-/// Returns for each record whether the sink also gets a newer retained message of its topic.
+/// Returns for each record whether it may not be the newest retained message of its remote topic.
 pub(crate) async fn find_replaced(node: &Integration, sink: &str, records: &[EncodedRecord]) -> io::Result<Vec<bool>> {
-    let mut replaced: Vec<bool> = Vec::new();
-    for chunk in records.chunks(CONCURRENT_READS_MAX) {
-        let mut checks = Vec::new();
-        for record in chunk {
-            checks.push(has_replacement(node, sink, record));
-        }
-        replaced.extend(try_join_all(checks).await?);
-    }
-    Ok(replaced)
-}
-
-async fn has_replacement(node: &Integration, sink: &str, encoded: &EncodedRecord) -> io::Result<bool> {
-    let Ok(record) = decode_deliverable(encoded) else { return Ok(false) };
-    let page = node.replication.retained().matching(&record.message.topic, RetainedPosition::default()).await;
-    let retained = page.map_err(|_| unavailable())?.messages.pop();
-    let rules = node.rules.load();
-    let own = rules.iter().filter(|rule| rule.sinks.iter().any(|name| &**name == sink));
-    let statements: Vec<_> = own.map(|rule| &rule.statement).collect();
-    Ok(is_replaced(&record, retained, &statements))
+    let mut checked = records.to_vec();
+    check_all(node, sink, checked.iter_mut().collect()).await.map_err(|_| unavailable())?;
+    Ok(checked.iter().zip(records).map(|(after, before)| after != before).collect())
 }
 
 async fn check_all(
@@ -107,12 +87,7 @@ async fn check_all(
     let count = topics.len();
     if count > 0 {
         topics.truncate(LOGGED_TOPICS_MAX);
-        tracing::warn!(
-            sink,
-            count,
-            ?topics,
-            "retrying dead letters without the retain flag, because they may be outdated"
-        );
+        tracing::warn!(sink, count, ?topics, "retrying records without the retain flag, because they may be outdated");
     }
     Ok(())
 }

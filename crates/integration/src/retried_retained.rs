@@ -42,26 +42,6 @@ pub(crate) fn is_current(
     has_same_output && render(Record { message: record.message.clone(), ..current.clone() }) == Some(sent)
 }
 
-/// Returns true if the rules export `retained`, or the deletion if there is none, and that differs from the record.
-/// Unlike [`is_current`], this favours the record in doubt, because most waiting records are the newest of their topic.
-pub(crate) fn is_replaced(record: &Record, retained: Option<Message>, rules: &[&RuleStatement]) -> bool {
-    let has_other_properties = retained.as_ref().is_some_and(|one| !has_same_properties(&record.message, one));
-    let mut current = record.clone();
-    Arc::make_mut(&mut current.message).payload = retained.map(|one| one.payload).unwrap_or_default();
-    let fields = RecordFields::new(&current);
-    let matching = rules.iter().filter(|rule| rule.matches_topic(record.message.topic.as_str()));
-    let outputs: Vec<Vec<u8>> = matching
-        .filter_map(|rule| match rule.evaluate(&fields).ok()? {
-            RuleOutput::Filtered => None,
-            RuleOutput::Unchanged => Some(current.message.payload.clone()),
-            RuleOutput::Json(output) => serde_json::to_vec(&output).ok(),
-        })
-        .collect();
-    let has_same_payload =
-        current.message.payload == record.message.payload || outputs.contains(&record.message.payload);
-    !outputs.is_empty() && (has_other_properties || !has_same_payload)
-}
-
 /// Returns true if another local topic may have changed the remote one.
 fn shares_remote_topic(topic: &str, sink: &CompiledSink, rules: &[&RuleStatement]) -> bool {
     match sink.topics_merged_with(topic) {
@@ -139,23 +119,6 @@ mod tests {
         ] {
             let sql = format!("SELECT * FROM '{filter}'");
             assert_eq!(check(&sql, sink.clone(), "on", "on"), expected, "{filter} and {sink}");
-        }
-    }
-
-    #[test]
-    fn a_record_is_replaced_only_by_another_exported_state() {
-        for (sql, waiting, retained, expected) in [
-            ("SELECT * FROM 'a/#'", "old", "old", false),
-            ("SELECT * FROM 'a/#'", "old", "new", true),
-            ("SELECT * FROM 'a/#'", "old", "", true),
-            ("SELECT * FROM 'a/#'", "", "", false),
-            ("SELECT * FROM 'a/#' WHERE payload.a = 1", r#"{"a":1}"#, r#"{"a":2}"#, false),
-            ("SELECT payload.a AS b FROM 'a/#'", r#"{"b":1}"#, r#"{"a":2}"#, true),
-            ("SELECT clientid FROM 'a/#'", r#"{"clientid":"car"}"#, "on", false),
-        ] {
-            let retained = (!retained.is_empty()).then(|| event_message("a/t", retained.to_owned()));
-            let rule = RuleStatement::parse(sql).unwrap();
-            assert_eq!(is_replaced(&record_of(waiting), retained, &[&rule]), expected, "{sql} and {waiting}");
         }
     }
 }

@@ -1,11 +1,12 @@
 //! Builds the connectors of a sink, and runs it for one inbox group.
 
 use crate::{
-    bridge::Placement,
+    bridge::release_moves,
     clock::Clock,
     leader::GroupLeader,
     sink::{Connectors, ReplicatedLog, deliver},
 };
+use rollcall_connectors::mqtt::{self, Client};
 use rollcall_inbox::{Health, SpoolId};
 use rollcall_resources::integration::{CompiledSink, SinkTarget};
 use std::sync::Arc;
@@ -15,7 +16,6 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     if is_changed {
         leader.report(&id, Health::Connecting).await;
     }
-    let placement = Placement::of(&leader, &name).await;
     if !settings.enabled {
         return std::future::pending().await;
     }
@@ -23,18 +23,29 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     if let SinkTarget::Mqtt(mqtt) = &settings.target
         && let Some(owner) = mqtt.pinned_to(&name)
     {
-        return crate::bridge::run_sink(&leader, &name, &settings, mqtt, owner, placement, log).await;
+        return crate::bridge::run_sink(&leader, &name, &settings, mqtt, owner, log).await;
     }
     let context = leader.context(&name, leader.group.0);
-    let mut connectors = match &settings.target {
+    // A second MQTT connection with the same client id would close the first.
+    let client = match &settings.target {
+        SinkTarget::Mqtt(target) => Some((target, Client::for_sink(target, context.clone()))),
+        _ => None,
+    };
+    let connector = || match &client {
+        Some((target, client)) => mqtt::sink_with_client(target, client.clone()),
+        None => rollcall_connectors::sink(&settings.target, context.clone()),
+    };
+    let connectors = match &settings.target {
         SinkTarget::Http(http) if http.concurrency > 1 => {
             let (main, stragglers) = rollcall_connectors::http::sink_with_stragglers(http, context.clone());
-            let retries = rollcall_connectors::http::sink(http, context);
+            let retries = rollcall_connectors::http::sink(http, context.clone());
             Connectors { main, stragglers: Some(stragglers), retries: Some(retries) }
         }
         // The other types report a failing key without a timeout, and their order depends on using one connection.
-        target => Connectors::from(rollcall_connectors::sink(target, context)),
+        _ => Connectors::from(connector()),
     };
-    placement.wait_for_backlog(&leader, &name, &mut *connectors.main).await;
-    deliver(log, connectors, Clock::system(), name, settings).await;
+    tokio::join!(
+        release_moves(&leader, &name, &settings, || Some(connector())),
+        deliver(log, connectors, Clock::system(), name.clone(), settings.clone())
+    );
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod coverage;
 pub(crate) mod pinned;
+pub(crate) mod placement;
 pub(crate) mod resync;
 pub(crate) mod retries;
 pub(crate) mod source_state;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use coverage::{Coverage, CoverageChange};
 use pinned::{PinnedChange, PinnedState};
+use placement::{Placement, PlacementChange};
 use resync::{ResyncUpdate, Resyncs, RuleHistory};
 use source_state::SourceState;
 
@@ -213,6 +215,8 @@ pub enum SpoolChange {
         from: RuleHistory,
         to: RuleHistory,
     },
+    /// Changes the placement of the named sink. Added in storage format 8.
+    Placement(Arc<str>, PlacementChange),
 }
 
 impl SpoolChange {
@@ -261,6 +265,8 @@ pub struct Spools {
     pub(crate) sources: BTreeMap<Arc<str>, SourceState>,
     #[serde(skip)]
     pub(crate) rule_history: RuleHistory,
+    #[serde(skip)]
+    pub(crate) placements: BTreeMap<Arc<str>, Placement>,
 }
 
 impl Spools {

@@ -26,6 +26,7 @@ impl Spools {
                     self.by_id.remove(&SpoolId::RetryKeys(name.clone()));
                     self.resyncs.remove_sink(name);
                     self.rule_history.remove_sink(name);
+                    self.placements.remove(name);
                 }
             }
             SpoolChange::Report { spool, health, published, dropped } => {
@@ -55,6 +56,7 @@ impl Spools {
                 self.rule_history = to.clone();
             }
             SpoolChange::Pinned(change) => self.change_pinned(change, appends)?,
+            SpoolChange::Placement(sink, change) => self.change_placement(sink, *change)?,
             SpoolChange::SourceState(name, state) => {
                 // The state is removed with this spool.
                 self.get_or_create(&SpoolId::Source(name.clone()));
@@ -88,7 +90,7 @@ impl Spools {
         Some(())
     }
 
-    fn get_or_create(&mut self, id: &SpoolId) -> &mut Spool {
+    pub(super) fn get_or_create(&mut self, id: &SpoolId) -> &mut Spool {
         self.by_id.entry(id.clone()).or_insert_with(|| {
             self.last_number += 1;
             Spool { number: self.last_number, ..Spool::default() }

@@ -9,7 +9,7 @@ mod scan;
 pub(crate) mod status;
 mod time_online;
 
-use crate::{Integration, group_spools::GroupSpools, leader::RETRY_DELAY, source};
+use crate::{Integration, group_spools::GroupSpools, leader::RETRY_DELAY, placement, source};
 use async_trait::async_trait;
 use rollcall_inbox::SpoolId;
 use rollcall_resources::{
@@ -91,6 +91,10 @@ impl IntegrationAdmin for Integration {
         action: DeadLetterAction,
     ) -> Result<(u64, u64), IntegrationError> {
         dead_letters::clear_of_source(self, source, action).await
+    }
+
+    async fn wait_until_writable(&self, kind: &str, name: &str) -> Result<(), IntegrationError> {
+        if kind == SinkKind::PATH { placement::wait_until_stored(self, name).await } else { Ok(()) }
     }
 
     async fn wait_until_removed(&self, kind: &str, name: &str) {

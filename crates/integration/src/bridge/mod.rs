@@ -8,7 +8,7 @@ mod feed;
 mod remote_log;
 mod retained;
 
-pub(crate) use backlog::Placement;
+pub(crate) use backlog::release_moves;
 pub(crate) use feed::{PinnedEvents, store_page};
 
 use crate::{Clock, SinkLog, client_ids, deliver, leader::GroupLeader, shared::CHECK_INTERVAL, source_state};
@@ -60,7 +60,6 @@ pub(crate) async fn run_sink(
     sink: &Arc<CompiledSink>,
     settings: &MqttSinkSettings,
     owner: ClientId,
-    placement: Placement,
     log: impl SinkLog,
 ) {
     let id = SpoolId::Sink(name.clone());
@@ -69,7 +68,7 @@ pub(crate) async fn run_sink(
         if !matches!(leader.spool(&id).health, Health::Failing(_)) {
             leader.report(&id, Health::Connected).await;
         }
-        placement.remember(leader, name);
+        release_moves(leader, name, sink, || None).await;
         return std::future::pending().await;
     }
     let client = match &settings.source {
@@ -82,27 +81,22 @@ pub(crate) async fn run_sink(
             sleep(CHECK_INTERVAL).await;
         }
     };
+    let connector = || mqtt::sink_with_client(settings, client.clone());
     let mut backlogs = Vec::new();
     for group in leader.node.replication.groups().inbox_groups().filter(|group| *group != leader.group) {
-        backlogs.push(backlog::deliver_from(
-            leader,
-            group,
-            name,
-            sink,
-            mqtt::sink_with_client(settings, client.clone()),
-        ));
+        backlogs.push(backlog::deliver_from(leader, group, name, sink, connector()));
     }
     let has_other_groups = !backlogs.is_empty();
-    let deliver_own = async {
-        let mut connector = mqtt::sink_with_client(settings, client.clone());
-        placement.wait_for_backlog(leader, name, &mut *connector).await;
-        tokio::select! {
-            () = deliver(log, connector.into(), Clock::system(), name.clone(), sink.clone()) => {}
-            () = retained::run(leader, name, sink, settings, &client), if settings.resend_retained => {}
+    let release_and_resend = async {
+        release_moves(leader, name, sink, || Some(connector())).await;
+        if !settings.resend_retained {
+            return std::future::pending().await;
         }
+        retained::run(leader, name, sink, settings, &client).await;
     };
     tokio::select! {
-        () = deliver_own => {}
+        () = deliver(log, connector().into(), Clock::system(), name.clone(), sink.clone()) => {}
+        () = release_and_resend => {}
         _ = join_all(backlogs), if has_other_groups => {}
         () = follow_source => {}
     }

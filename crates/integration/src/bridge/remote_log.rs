@@ -3,12 +3,14 @@
 use crate::{
     group_spools::GroupSpools,
     leader::{ERROR_BYTES_MAX, GroupLeader, RETRY_DELAY},
-    retried_records,
+    placement, retried_records,
     sink::SinkLog,
 };
 use async_trait::async_trait;
 use rollcall_contracts::InboxLog as _;
-use rollcall_inbox::{Advance, Health, InboxMaintenance, SinkSpools, Spool, SpoolChange, SpoolId};
+use rollcall_inbox::{
+    Advance, Health, InboxMaintenance, Placement, SinkSpools, Spool, SpoolChange, SpoolId, SpoolPosition,
+};
 use rollcall_raft::{SpoolPage, read_spool};
 use rollcall_resources::integration::CompiledSink;
 use rollcall_types::{EncodedRecord, InboxGroup};
@@ -24,12 +26,15 @@ pub(super) struct RemoteLog {
     settings: Arc<CompiledSink>,
     /// Includes all changes made through this log.
     state: GroupSpools,
+    placement: Placement,
 }
 
-async fn current_state(leader: &GroupLeader, group: InboxGroup) -> GroupSpools {
+async fn current_state(leader: &GroupLeader, group: InboxGroup, name: &str) -> (GroupSpools, Placement) {
     loop {
-        if let Ok(state) = GroupSpools::of(&leader.node, group).await {
-            return state;
+        if let Ok(state) = GroupSpools::of(&leader.node, group).await
+            && let Some(placement) = placement::in_group(&leader.node, group, name).await
+        {
+            return (state, placement);
         }
         sleep(REFRESH_INTERVAL).await;
     }
@@ -42,11 +47,12 @@ impl RemoteLog {
         name: Arc<str>,
         settings: Arc<CompiledSink>,
     ) -> Self {
-        RemoteLog { leader: leader.clone(), name, settings, state: current_state(leader, group).await }
+        let (state, placement) = current_state(leader, group, &name).await;
+        RemoteLog { leader: leader.clone(), name, settings, state, placement }
     }
 
     async fn refresh(&mut self) {
-        self.state = current_state(&self.leader, self.state.group).await;
+        (self.state, self.placement) = current_state(&self.leader, self.state.group, &self.name).await;
     }
 }
 
@@ -80,8 +86,17 @@ impl SinkLog for RemoteLog {
         Ok(Vec::new())
     }
 
-    fn is_backlog(&self) -> bool {
-        true
+    fn read_limit(&self) -> Option<SpoolPosition> {
+        self.placement.read_limit(Some(self.leader.group))
+    }
+
+    fn overtaken_end(&self) -> u64 {
+        // The leader's own group may release a move first. After the last one, only retried dead letters arrive here.
+        let waiting_for = self.leader.inspect(|spools| {
+            let own = spools.placement(&self.name)?;
+            own.read_limit(Some(self.leader.group)).map(|_| own.released)
+        });
+        waiting_for.map_or(u64::MAX, |released| self.placement.end_before(released).sequence)
     }
 
     fn delivered_elsewhere(&self) -> u64 {

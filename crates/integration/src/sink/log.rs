@@ -1,8 +1,8 @@
 //! What the sink loop needs from its inbox group, and the implementation on Raft.
 
-use crate::{leader::GroupLeader, resync::ResyncHold, retried_records, shared::CHECK_INTERVAL};
+use crate::{leader::GroupLeader, placement, resync::ResyncHold, retried_records, shared::CHECK_INTERVAL};
 use async_trait::async_trait;
-use rollcall_inbox::{Advance, Health, SinkSpools, Spool, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, Health, Placement, SinkSpools, Spool, SpoolChange, SpoolId, SpoolPosition};
 use rollcall_raft::AppliedPosition;
 use rollcall_resources::integration::CompiledSink;
 use rollcall_types::{EncodedRecord, InboxGroup};
@@ -30,9 +30,14 @@ pub trait SinkLog: Send {
     /// Reads at least one record from an offset before the tail, unless the records were removed meanwhile.
     async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>>;
 
-    /// Returns true if the sink's newer records are in another group, and may overtake these.
-    fn is_backlog(&self) -> bool {
-        false
+    /// Returns the position from which records must wait for older ones in other groups.
+    fn read_limit(&self) -> Option<SpoolPosition> {
+        None
+    }
+
+    /// Returns the sequence number before which the newer records of another group may have overtaken a record.
+    fn overtaken_end(&self) -> u64 {
+        0
     }
 
     /// Counts the newer records that another loop has delivered on the same connection.
@@ -40,7 +45,7 @@ pub trait SinkLog: Send {
         0
     }
 
-    /// Returns for each record whether a newer retained message has replaced it. By default none has.
+    /// Returns for each record whether a newer retained message may have replaced it. By default none has.
     async fn find_replaced(&mut self, records: &[EncodedRecord]) -> io::Result<Vec<bool>> {
         Ok(vec![false; records.len()])
     }
@@ -88,6 +93,7 @@ pub(crate) struct ReplicatedLog {
     changes: watch::Receiver<AppliedPosition>,
     confirmed_at: Instant,
     hold: ResyncHold,
+    pinned: Option<InboxGroup>,
 }
 
 impl ReplicatedLog {
@@ -95,6 +101,7 @@ impl ReplicatedLog {
         let (id, retries) = (SpoolId::Sink(name.clone()), SpoolId::Retries(name.clone()));
         ReplicatedLog {
             changes: leader.watch(),
+            pinned: placement::pinned_group(&leader.node, &name, &settings),
             leader,
             name,
             id,
@@ -137,6 +144,14 @@ impl SinkLog for ReplicatedLog {
 
     async fn find_replaced(&mut self, records: &[EncodedRecord]) -> io::Result<Vec<bool>> {
         retried_records::find_replaced(&self.leader.node, &self.name, records).await
+    }
+
+    fn read_limit(&self) -> Option<SpoolPosition> {
+        self.leader.inspect(|spools| spools.placement(&self.name)?.read_limit(self.pinned))
+    }
+
+    fn overtaken_end(&self) -> u64 {
+        self.leader.inspect(|spools| spools.placement(&self.name).map_or(0, Placement::overtaken_end))
     }
 
     async fn confirm(&mut self) {

@@ -101,7 +101,7 @@ impl<L: SinkLog> Delivery<L> {
     async fn read(&mut self, spool: &Spool, limit: BatchLimit) -> io::Result<bool> {
         let from = self.window.read_position();
         let is_triage = self.window.triage.is_some();
-        if from == spool.tail || (!is_triage && self.window.has_full_batch(limit)) {
+        if from.offset >= spool.tail.offset || (!is_triage && self.window.has_full_batch(limit)) {
             return Ok(false);
         }
         let (factor, bytes_max) = if self.window.has_capacity(1) {
@@ -137,7 +137,8 @@ impl<L: SinkLog> Delivery<L> {
     /// Looks beyond a full window for a key that may work. Without one, deferring records would only copy them.
     async fn search(&mut self, spool: &Spool) -> io::Result<bool> {
         let is_useful = self.has_waiting_keys() && self.log.can_defer();
-        let Some(from) = self.window.search_position().filter(|from| is_useful && *from != spool.tail) else {
+        let Some(from) = self.window.search_position().filter(|from| is_useful && from.offset < spool.tail.offset)
+        else {
             return Ok(false);
         };
         let records = self.log.read(spool, from.offset, SEARCH_READ_BYTES).await?;
@@ -159,9 +160,9 @@ impl<L: SinkLog> Delivery<L> {
         self.retry_spool.load(&mut self.log, &mut self.window, &renderer, limit, unix_ms).await
     }
 
-    /// Keeps inherited records from replacing a newer retained message at the target.
+    /// Keeps overtaken records from replacing a newer retained message at the target.
     async fn clear_replaced_retain(&mut self, batch: &mut [SinkRecord]) -> io::Result<()> {
-        let (indexes, stored) = self.window.retained_before(batch, self.inherited_end);
+        let (indexes, stored) = self.window.retained_before(batch, self.log.overtaken_end());
         let replaced = self.log.find_replaced(&stored).await?;
         for (index, is_replaced) in indexes.into_iter().zip(replaced) {
             if is_replaced {

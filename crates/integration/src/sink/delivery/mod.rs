@@ -65,8 +65,6 @@ struct Delivery<L> {
     /// The number of the spool that the window describes. `None` if the window must be rebuilt.
     number: Option<u64>,
     window: Window,
-    /// Records of another group may have overtaken those before this sequence number.
-    inherited_end: u64,
     retry_spool: RetrySpool,
     checkpoints: KeyCheckpoints,
     journal: RetainedJournal,
@@ -126,7 +124,6 @@ pub async fn deliver(
         settings,
         number: None,
         window: Window::default(),
-        inherited_end: 0,
         retry_spool: RetrySpool::new(Spool::default()),
         was_catch_up: false,
         has_deferred: false,
@@ -206,7 +203,8 @@ impl<L: SinkLog> Delivery<L> {
             }
             return self.log.report(failure.map_or(Health::Connected, Health::Failing)).await;
         }
-        if let Some(due) = self.attempt(&spool).await.filter(|_| !has_maintained && !has_deferred) {
+        let readable = Spool { tail: self.log.read_limit().unwrap_or(spool.tail), ..spool };
+        if let Some(due) = self.attempt(&readable).await.filter(|_| !has_maintained && !has_deferred) {
             self.wait(if can_advance { due.min(self.commit_at) } else { due }).await;
         }
     }
@@ -245,7 +243,6 @@ impl<L: SinkLog> Delivery<L> {
         if let SinkTarget::Mqtt(mqtt) = &self.settings.target {
             self.window.prefixes = mqtt.prefixes.clone();
         }
-        self.inherited_end = if self.log.is_backlog() { u64::MAX } else { 0 };
         self.journal = RetainedJournal::new(&self.name, spool.number);
         if self.settings.orders_retained() {
             let loaded = self.journal.load(&mut self.log).await;

@@ -67,6 +67,10 @@ impl IntegrationAdmin for Unconfigured {
         Err(IntegrationError::NotFound)
     }
 
+    async fn wait_until_writable(&self, _: &str, _: &str) -> Result<(), IntegrationError> {
+        Ok(())
+    }
+
     async fn wait_until_removed(&self, _: &str, _: &str) {}
 
     async fn messages(&self, _: HistoryQuery) -> Result<Page<Record>, IntegrationError> {

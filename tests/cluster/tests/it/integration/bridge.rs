@@ -75,6 +75,38 @@ fn a_bridge_keeps_the_order_of_all_publishers_sends_retained_state_and_has_no_ec
 }
 
 #[test]
+fn a_backlog_keeps_its_order_through_several_moves_and_a_failover() {
+    let Some(mosquitto) = Mosquitto::start("moves of a backlog") else { return };
+    let mut cluster = start(Options::beside_others());
+    await_format_8(&cluster);
+    let mut reader = mosquitto.connect("reader");
+    reader.subscribe_at("house/#", 1).unwrap();
+    let mut publishers: Vec<_> = (0..PUBLISHERS).map(|n| Client::clean(&cluster, 0, &format!("device-{n}"))).collect();
+    let mut sink = json!({"type": "mqtt", "url": mosquitto.sink()["url"], "enabled": false});
+    connect(&cluster, "up", r#"SELECT * FROM "house/#""#, &sink);
+    for round in 0..4 {
+        sink["single_connection"] = (round % 2 == 0).into();
+        put_everywhere(&cluster, "sinks/up", &sink);
+        for (n, publisher) in publishers.iter_mut().enumerate() {
+            publisher.publish(Publish::new(&format!("house/{n}"), round.to_string()).at(1, 1));
+        }
+    }
+    sink["enabled"] = true.into();
+    put_everywhere(&cluster, "sinks/up", &sink);
+    cluster.nodes[1].kill();
+
+    // A failover repeats records, so only the first arrival of each counts.
+    let mut rounds = std::collections::BTreeMap::<String, usize>::new();
+    while rounds.values().sum::<usize>() < 4 * PUBLISHERS {
+        let message = next(&mut reader);
+        let (topic, round) = message.split_once('=').unwrap();
+        let (round, expected) = (round.parse::<usize>().unwrap(), rounds.entry(topic.to_owned()).or_default());
+        assert!(round <= *expected, "{message} arrived before round {expected}");
+        *expected += usize::from(round == *expected);
+    }
+}
+
+#[test]
 fn a_retried_dead_letter_is_retained_only_if_its_topic_has_not_changed() {
     let Some(mosquitto) = Mosquitto::start("retained dead letters") else { return };
     let cluster = start(Options::beside_others());

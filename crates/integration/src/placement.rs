@@ -1,0 +1,105 @@
+//! Stores in every inbox group where a sink keeps its records, so that a move survives failovers and further moves.
+
+use crate::{
+    Integration,
+    leader::{GroupLeader, RETRY_DELAY},
+    shared::CHECK_INTERVAL,
+};
+use futures_util::future::join_all;
+use rollcall_cluster::ResourceKey;
+use rollcall_contracts::InboxLog as _;
+use rollcall_inbox::{InboxQueryResponse, PLACEMENT_FORMAT, Placement, PlacementChange, Query, SpoolChange};
+use rollcall_resources::{
+    ResourceKind as _, SinkKind,
+    integration::{CompiledSink, IntegrationError, SinkTarget},
+};
+use rollcall_types::InboxGroup;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// The time for all nodes to apply a move. Until then they store and send records in the previous groups.
+const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a change of a sink waits for the previous move. It allows for an election.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the group that stores all records of a sink with these settings.
+pub(crate) fn pinned_group(node: &Integration, name: &str, sink: &CompiledSink) -> Option<InboxGroup> {
+    let SinkTarget::Mqtt(mqtt) = &sink.target else { return None };
+    Some(node.replication.inboxes().group_of(&mqtt.pinned_to(name)?))
+}
+
+/// Prefers the local replica, so that a group without a leader delays no sink.
+pub(crate) async fn query_nearest(node: &Integration, group: InboxGroup, query: Query) -> Option<InboxQueryResponse> {
+    let inboxes = node.replication.inboxes();
+    match inboxes.query_local(group, &query) {
+        None => Some(timeout(QUERY_TIMEOUT, inboxes.query(group, query)).await.ok()?.ok()?.1),
+        local => local,
+    }
+}
+
+/// Returns `None` if the group has stored no placement yet, or does not respond.
+pub(crate) async fn in_group(node: &Integration, group: InboxGroup, name: &str) -> Option<Placement> {
+    match query_nearest(node, group, Query::Placement(name.into())).await? {
+        InboxQueryResponse::Placement(placement) => placement,
+        _ => None,
+    }
+}
+
+/// Returns true once the leader's group has stored the placement of these settings.
+pub(crate) fn is_stored(leader: &GroupLeader, name: &str, sink: &CompiledSink) -> bool {
+    let pinned = pinned_group(&leader.node, name, sink);
+    leader.inspect(|spools| spools.placement(name).is_some_and(|stored| stored.pinned == pinned))
+}
+
+/// Keeps the placement of these settings stored until the future is dropped.
+pub(crate) async fn keep_stored(leader: &GroupLeader, name: &Arc<str>, sink: &Arc<CompiledSink>) {
+    let node = &leader.node;
+    loop {
+        if !is_stored(leader, name, sink) && node.replication.groups().can_write_format(PLACEMENT_FORMAT) {
+            if leader.inspect(|spools| spools.placement(name).is_some()) {
+                sleep(PROPAGATION_DELAY).await;
+            }
+            if let Some(revision) = revision_of(node, name, sink).await {
+                let (group, pinned) = (leader.group, pinned_group(node, name, sink));
+                let change = PlacementChange::Move { group, pinned, revision };
+                leader.try_change(SpoolChange::Placement(name.clone(), change)).await;
+            }
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns `None` if the settings may be outdated.
+async fn revision_of(node: &Integration, name: &str, sink: &Arc<CompiledSink>) -> Option<u64> {
+    let key = ResourceKey::new(SinkKind::PATH, name);
+    let read = || Some(node.replication.groups().cluster().replica().read().state.resources().get(&key)?.revision);
+    let revision = read();
+    let is_current = node.catch_up.include_committed().await && node.sinks.load().get(name) == Some(sink);
+    revision.filter(|_| is_current && read() == revision)
+}
+
+/// Waits until all groups have stored the sink's placement, so that they see the same moves with the same revisions.
+/// Fails only if a group is known to lack the last move.
+pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<(), IntegrationError> {
+    let mut is_moving = false;
+    let wait = async {
+        if !node.replication.groups().can_write_format(PLACEMENT_FORMAT) || !node.catch_up.include_committed().await {
+            return;
+        }
+        loop {
+            let Some(pinned) = node.sinks.load().get(name).map(|sink| pinned_group(node, name, sink)) else { return };
+            let groups = node.replication.groups().inbox_groups();
+            let stored = join_all(groups.map(|group| in_group(node, group, name))).await;
+            is_moving = stored.iter().flatten().any(|placement| placement.pinned != pinned);
+            if !is_moving && stored.iter().all(Option::is_some) {
+                return;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    match timeout(STORE_TIMEOUT, wait).await {
+        Err(_) if is_moving => Err(IntegrationError::Unavailable),
+        _ => Ok(()),
+    }
+}
