@@ -79,8 +79,20 @@ async fn revision_of(node: &Integration, name: &str, sink: &Arc<CompiledSink>) -
     revision.filter(|_| is_current && read() == revision)
 }
 
+/// Called after a read. Never returns if the settings have changed, because the records may follow a correction or a
+/// move. The task with the new settings sends them.
+pub(crate) async fn stop_if_changed(node: &Integration, name: &str, sink: &Arc<CompiledSink>, group: InboxGroup) {
+    // A move can give this group new publishers, whose nodes may apply it before this one does.
+    if matches!(sink.target, SinkTarget::Mqtt(_)) && pinned_group(node, name, sink) != Some(group) {
+        let _ = timeout(PROPAGATION_DELAY, node.catch_up.include_committed()).await;
+    }
+    while node.sinks.load().get(name) != Some(sink) {
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
 /// Waits until all groups have stored the sink's placement, so that they see the same moves with the same revisions.
-/// Fails only if a group is known to lack the last move.
+/// Fails only during a move.
 pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<(), IntegrationError> {
     let mut is_moving = false;
     let wait = async {
@@ -91,8 +103,8 @@ pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<
             let Some(pinned) = node.sinks.load().get(name).map(|sink| pinned_group(node, name, sink)) else { return };
             let groups = node.replication.groups().inbox_groups();
             let stored = join_all(groups.map(|group| in_group(node, group, name))).await;
-            is_moving = stored.iter().flatten().any(|placement| placement.pinned != pinned);
-            if !is_moving && stored.iter().all(Option::is_some) {
+            is_moving = stored.iter().flatten().any(|placement| placement.read_limit(pinned).is_some());
+            if stored.iter().all(|placement| placement.as_ref().is_some_and(|one| one.pinned == pinned)) {
                 return;
             }
             sleep(RETRY_DELAY).await;

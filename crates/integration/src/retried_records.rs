@@ -67,7 +67,9 @@ fn unavailable() -> io::Error {
 /// Returns for each record whether it may not be the newest retained message of its remote topic.
 pub(crate) async fn find_replaced(node: &Integration, sink: &str, records: &[EncodedRecord]) -> io::Result<Vec<bool>> {
     let mut checked = records.to_vec();
-    check_all(node, sink, checked.iter_mut().collect()).await.map_err(|_| unavailable())?;
+    if retains(node, sink) {
+        check_all(node, sink, checked.iter_mut().collect()).await.map_err(|_| unavailable())?;
+    }
     Ok(checked.iter().zip(records).map(|(after, before)| after != before).collect())
 }
 

@@ -93,8 +93,8 @@ impl IntegrationAdmin for Integration {
         dead_letters::clear_of_source(self, source, action).await
     }
 
-    async fn wait_until_writable(&self, kind: &str, name: &str) -> Result<(), IntegrationError> {
-        if kind == SinkKind::PATH { placement::wait_until_stored(self, name).await } else { Ok(()) }
+    async fn wait_until_writable(&self, sink: &str) -> Result<(), IntegrationError> {
+        placement::wait_until_stored(self, sink).await
     }
 
     async fn wait_until_removed(&self, kind: &str, name: &str) {

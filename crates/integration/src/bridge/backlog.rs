@@ -5,13 +5,15 @@
 use super::remote_log::RemoteLog;
 use crate::{clock::Clock, leader::GroupLeader, placement, shared::CHECK_INTERVAL, sink::deliver};
 use futures_util::future::join_all;
-use rollcall_inbox::{Health, InboxQueryResponse, PlacementChange, Query, SinkSpools, SpoolChange};
+use rollcall_contracts::InboxLog as _;
+use rollcall_inbox::{Health, InboxMaintenance, InboxQueryResponse, PlacementChange, Query, SinkSpools, SpoolChange};
 use rollcall_resources::integration::{CompiledSink, Sink};
 use rollcall_types::InboxGroup;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a backlog may stand still while the broker responds. It exceeds the longest backoff.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for a backlog whose first record the broker refuses.
@@ -33,10 +35,16 @@ pub(crate) async fn release_moves(
     }
     let pinned = placement::pinned_group(&leader.node, name, sink);
     while let Some((revision, _)) = leader.inspect(|spools| spools.placement(name)?.barrier()) {
-        if let Some(group) = wait_for_groups(leader, name, pinned, revision, connector()).await {
+        let release = SpoolChange::Placement(name.clone(), PlacementChange::Release(revision));
+        let blocked = wait_for_groups(leader, name, pinned, revision, connector()).await;
+        // The blocked groups learn it first, so that their retries replace no newer retained message.
+        join_all(blocked.into_iter().map(|group| {
             tracing::warn!(sink = &**name, group = group.0, "sending newer records before a blocked backlog");
-        }
-        leader.change(SpoolChange::Placement(name.clone(), PlacementChange::Release(revision))).await;
+            let step = InboxMaintenance::Spool(Box::new(release.clone()));
+            timeout(RELEASE_TIMEOUT, leader.node.replication.inboxes().propose_maintenance(group, step))
+        }))
+        .await;
+        leader.change(release).await;
     }
 }
 
@@ -94,14 +102,14 @@ impl Backlog {
     }
 }
 
-/// Returns a group whose records before the move are blocked, or `None` once all are delivered.
+/// Returns the groups whose records before the move are blocked, or none once all are delivered.
 async fn wait_for_groups(
     leader: &GroupLeader,
     name: &str,
     pinned: Option<InboxGroup>,
     revision: u64,
     mut connector: Option<Box<dyn Sink>>,
-) -> Option<InboxGroup> {
+) -> Vec<InboxGroup> {
     let (mut backlogs, mut stalled_since) = (BTreeMap::<InboxGroup, Backlog>::new(), Instant::now());
     let state_of = |group| async move {
         let placement = placement::in_group(&leader.node, group, name).await.filter(|one| one.pinned == pinned)?;
@@ -112,7 +120,7 @@ async fn wait_for_groups(
         let now = Instant::now();
         for (group, placement, spools) in states.iter().flatten() {
             if placement.has_released(revision) {
-                return None;
+                return Vec::new();
             }
             let end = placement.end_before(revision).sequence;
             if backlogs.entry(*group).or_insert_with(|| Backlog::new(end, spools, now)).update(spools, now) {
@@ -120,19 +128,19 @@ async fn wait_for_groups(
             }
         }
         // A group that has not stored the move may have any number of older records.
-        if backlogs.len() < states.len() {
-            stalled_since = now;
-        } else {
-            let (group, _) = backlogs.iter().find(|(_, backlog)| backlog.remaining > 0)?;
-            let is_refused = backlogs.values().all(|backlog| backlog.remaining == 0 || backlog.is_refused(now));
-            if let Some(connector) = &mut connector
-                && (is_refused || now - stalled_since > STALL_TIMEOUT / 2)
-            {
-                if connector.check().await.is_err() {
-                    stalled_since = Instant::now();
-                } else if is_refused || now - stalled_since >= STALL_TIMEOUT {
-                    return Some(*group);
-                }
+        let is_pending = |group: &InboxGroup| backlogs.get(group).is_none_or(|backlog| backlog.remaining > 0);
+        let pending: Vec<_> = leader.node.replication.groups().inbox_groups().filter(is_pending).collect();
+        if pending.is_empty() {
+            return pending;
+        }
+        let is_refused = pending.iter().all(|group| backlogs.get(group).is_some_and(|one| one.is_refused(now)));
+        if let Some(connector) = &mut connector
+            && (is_refused || now - stalled_since > STALL_TIMEOUT / 2)
+        {
+            if connector.check().await.is_err() {
+                stalled_since = Instant::now();
+            } else if is_refused || now - stalled_since >= STALL_TIMEOUT {
+                return pending;
             }
         }
         sleep(POLL_INTERVAL).await;

@@ -76,10 +76,7 @@ impl SinkLog for RemoteLog {
         (read.number, read.offsets) = (spool.number, offset..spool.tail.offset);
         let page = read_spool(self.leader.node.replication.groups(), &read).await?;
         if let SpoolPage::Records(records) = page {
-            // These records may follow a correction, so they are left to the task that gets the new settings.
-            while self.leader.node.sinks.load().get(&self.name) != Some(&self.settings) {
-                sleep(REFRESH_INTERVAL).await;
-            }
+            placement::stop_if_changed(&self.leader.node, &self.name, &self.settings, self.state.group).await;
             return Ok(records);
         }
         self.refresh().await;

@@ -1,6 +1,6 @@
 //! What the sink loop needs from its inbox group, and the implementation on Raft.
 
-use crate::{leader::GroupLeader, placement, resync::ResyncHold, retried_records, shared::CHECK_INTERVAL};
+use crate::{leader::GroupLeader, placement, resync::ResyncHold, retried_records};
 use async_trait::async_trait;
 use rollcall_inbox::{Advance, Health, Placement, SinkSpools, Spool, SpoolChange, SpoolId, SpoolPosition};
 use rollcall_raft::AppliedPosition;
@@ -133,10 +133,7 @@ impl SinkLog for ReplicatedLog {
     async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
         let mut records = self.leader.read(spool, offset, bytes_max).await?;
         if let SpoolId::Sink(name) = &self.id {
-            // These records may follow a correction, so they are left to the task that gets the new settings.
-            while self.leader.node.sinks.load().get(name) != Some(&self.settings) {
-                tokio::time::sleep(CHECK_INTERVAL).await;
-            }
+            placement::stop_if_changed(&self.leader.node, name, &self.settings, self.leader.group).await;
             retried_records::check_again(&self.leader, name, spool, offset, &mut records).await?;
         }
         Ok(records)

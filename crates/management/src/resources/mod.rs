@@ -93,9 +93,7 @@ async fn handle(
                 operations.validate_put(name, body, only_if).map_err(failed)?;
                 return Ok(condition::no_content());
             }
-            let future = pin!(call.deps.integration.wait_until_writable(kind.path, name));
-            InRuntime { runtime, future }.await.map_err(|_| failed(operations::ResourceError::NoQuorum))?;
-            let future = pin!(operations.put(name, body, only_if));
+            let future = pin!(operations.put_when_writable(&*call.deps.integration, name, body, only_if));
             let written = InRuntime { runtime, future }.await.map_err(failed)?;
             (if written.is_new { StatusCode::CREATED } else { StatusCode::OK }, written.resource)
         }

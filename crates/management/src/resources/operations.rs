@@ -9,10 +9,14 @@ use rollcall_cluster::{
 };
 use rollcall_contracts::{AccessChangeRequest, AccessControl, Account, Role};
 use rollcall_resources::{
-    DynResourceKind, InvalidResource, ResourceSnapshot, ResourceWarning, ResourceWrite, validate_resource_name,
+    DynResourceKind, InvalidResource, ResourceKind as _, ResourceSnapshot, ResourceWarning, ResourceWrite, SinkKind,
+    integration::IntegrationAdmin, validate_resource_name,
 };
 use serde::Serialize;
 use serde_json::{Map, Value};
+
+/// How often a write of a sink waits again, because a concurrent one came first.
+const SINK_CONFLICTS_MAX: usize = 4;
 
 /// A resource without its secrets. [`ResourceOperations::put`] accepts its JSON unchanged.
 #[derive(Serialize, Debug)]
@@ -81,6 +85,29 @@ impl ResourceOperations<'_> {
             resource.body.warnings.insert(0, warning_response(warning));
         }
         Ok(Written { is_new, resource })
+    }
+
+    /// Like [`Self::put`], but replaces a sink only after its previous change has reached all inbox groups.
+    pub(crate) async fn put_when_writable(
+        &self,
+        integration: &dyn IntegrationAdmin,
+        name: &str,
+        body: Value,
+        only_if: Condition,
+    ) -> Result<Written, ResourceError> {
+        if self.kind.path == SinkKind::PATH {
+            self.validate_put(name, body.clone(), only_if.clone())?;
+            for _ in 0..SINK_CONFLICTS_MAX {
+                let tag = self.stored(name)?.map(|stored| stored.tag);
+                integration.wait_until_writable(name).await.map_err(|_| ResourceError::NoQuorum)?;
+                let Some(tag) = tag.filter(|tag| only_if.is_met_by(Some(*tag))) else { break };
+                match self.put(name, body.clone(), Condition::Tagged(vec![tag])).await {
+                    Err(ResourceError::Refused(ClusterRefusal::ConditionFailed)) => {}
+                    result => return result,
+                }
+            }
+        }
+        self.put(name, body, only_if).await
     }
 
     /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.

@@ -187,8 +187,8 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
         action: DeadLetterAction,
     ) -> Result<(u64, u64), IntegrationError>;
 
-    /// Waits, with a timeout, until all inbox groups have followed the previous change of a resource.
-    async fn wait_until_writable(&self, kind: &str, name: &str) -> Result<(), IntegrationError>;
+    /// Waits, with a timeout, until all inbox groups have followed the previous change of a sink.
+    async fn wait_until_writable(&self, sink: &str) -> Result<(), IntegrationError>;
 
     /// Waits, with a timeout, until the spools of a deleted resource are removed, so that a new one with the same name
     /// starts empty. Returns at once for a kind that has none.

@@ -70,8 +70,7 @@ impl Window {
 
     /// Returns the positions and stored forms of a batch's retained records before the sequence number `end`.
     pub(in crate::sink) fn retained_before(&self, batch: &[SinkRecord], end: u64) -> (Vec<usize>, Vec<EncodedRecord>) {
-        let older =
-            batch.iter().enumerate().filter(|&(_, one)| one.sequence < end && self.retained_topic(one).is_some());
+        let older = batch.iter().enumerate().filter(|&(_, one)| one.sequence < end && one.record.message.retain);
         older.filter_map(|(index, one)| Some((index, self.pending.get(&one.sequence)?.stored.clone()))).unzip()
     }
 

@@ -67,7 +67,7 @@ impl IntegrationAdmin for Unconfigured {
         Err(IntegrationError::NotFound)
     }
 
-    async fn wait_until_writable(&self, _: &str, _: &str) -> Result<(), IntegrationError> {
+    async fn wait_until_writable(&self, _: &str) -> Result<(), IntegrationError> {
         Ok(())
     }
 
