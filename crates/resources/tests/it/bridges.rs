@@ -31,6 +31,17 @@ fn a_source_replaces_the_first_matching_prefix_and_checks_the_result() {
 }
 
 #[test]
+fn a_field_that_implies_a_single_connection_overrides_the_stored_setting() {
+    let stored = json!({"single_connection": false});
+    let write = ResourceWrite { name: "up", cluster_id: "c", format: 8, stored: stored.as_object().unwrap() };
+    for (given, expected) in [(json!({"source": "down"}), true), (json!({"resend_retained": false}), false)] {
+        let mut body = mqtt(given);
+        SinkKind::complete(&mut body, &write);
+        assert_eq!(body["single_connection"], expected);
+    }
+}
+
+#[test]
 fn only_a_new_sink_in_an_upgraded_cluster_defaults_to_a_single_connection() {
     for (format, stored, expected, needed) in [
         (8, json!({}), Some(true), 8),

@@ -313,7 +313,9 @@ impl MqttSinkSettings {
             && body.get(FIELD).is_none_or(Value::is_null)
             && let Some(value) = write.stored.get(FIELD).and_then(Value::as_bool).or(is_new.then_some(true))
         {
-            body.insert(FIELD.to_owned(), value.into());
+            let is_set = |field: &str| body.get(field).is_some_and(|given| !given.is_null() && *given != false);
+            let is_implied = ["source", "exact_client_id", "resend_retained"].into_iter().any(is_set);
+            body.insert(FIELD.to_owned(), (value || is_implied).into());
         }
     }
 
