@@ -1,8 +1,12 @@
 //! Lists the records that block a sink, and moves one of them to the dead letters.
 
-use crate::{Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, unix_ms};
+use crate::{
+    Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement, unix_ms,
+};
 use rollcall_contracts::InboxLog as _;
-use rollcall_inbox::{Advance, Deferred, Health, InboxMaintenance, Outcome, SinkSpools, Spool, SpoolChange, SpoolId};
+use rollcall_inbox::{
+    Advance, Deferred, Health, InboxMaintenance, Outcome, PLACEMENT_FORMAT, SinkSpools, Spool, SpoolChange, SpoolId,
+};
 use rollcall_raft::{SpoolPage, read_spool};
 use rollcall_resources::integration::{BlockingRecord, DeadLetter, IntegrationError, decode_record};
 use rollcall_types::EncodedRecord;
@@ -70,9 +74,22 @@ async fn read_oldest(node: &Integration, group: &GroupSpools, sink: &str) -> Res
     Ok(Some(Oldest { position, record, error: error_of(&spools.main), pending: spools.pending(), advance }))
 }
 
+/// Returns true if the group's records only wait for the backlog from before a move. Skipping one would not help.
+async fn waits_for_other_groups(node: &Integration, group: &GroupSpools, sink: &str) -> bool {
+    let SinkSpools { main, retries, .. } = SinkSpools::of(&group.spools, sink);
+    if retries.pending_records() > 0 || !node.replication.groups().can_write_format(PLACEMENT_FORMAT) {
+        return false;
+    }
+    let barrier = placement::in_group(node, group.group, sink).await.and_then(|placement| placement.barrier());
+    barrier.is_some_and(|(_, position)| position.sequence <= main.head.sequence)
+}
+
 pub(super) async fn list(node: &Integration, sink: &str) -> Result<Vec<BlockingRecord>, IntegrationError> {
     let mut blocking = Vec::new();
     for group in groups_of(node, sink).await? {
+        if waits_for_other_groups(node, &group, sink).await {
+            continue;
+        }
         let Some(Oldest { position, record, error, pending, .. }) = read_oldest(node, &group, sink).await? else {
             continue;
         };
