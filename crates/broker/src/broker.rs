@@ -17,6 +17,7 @@ use crate::{
     enrichment::Enricher,
     events::Events,
     export::Exporter,
+    export_flush::ExportFlush,
     handover::Handover,
     inbox_tasks::{maintenance::GroupMaintainer, reader::InboxReader, shared_lag::SharedLag},
     inboxes::Inboxes,
@@ -76,6 +77,7 @@ pub struct Broker {
     pub data_plane: Arc<HttpDataPlane>,
     pub peer_server: Arc<PeerServer>,
     pub exporter: Arc<Exporter>,
+    pub export_flush: ExportFlush,
     pub traces: Arc<TraceLog>,
     pub drainer: Arc<Drainer>,
     pub shedder: Shedder,
@@ -198,11 +200,13 @@ impl Broker {
         let drainer = Drainer::new(&resources, &handover);
         let shedder = Shedder::new(&resources, &drainer);
         let reconciler = Reconciler::new(&resources, &sessions, &events);
+        let export_flush = ExportFlush::new(&resources);
         let Resources { lease, sockets, exporter, traces, refusals, packet_traces, .. } = resources;
         Arc::new(Broker {
             lease,
             sockets,
             exporter,
+            export_flush,
             traces,
             connections,
             session_events,

@@ -13,7 +13,7 @@
 //! | `client_session`, `connection`, `subscriptions`, `conditions`, `peers` | session, connection and subscription state; expensive conditions; peer requests |
 //! | `session_events`, `inboxes`, `instance_limits`, `session_limits`, `overload`, `enrichment`, `export`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, overload control, rules, message traces, denials and packet traces |
 //! | `delivery`, `sessions`, `retained` | delivery to queues, the session life cycle, retained messages |
-//! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH, wills, client events, access changes, SUBSCRIBE |
+//! | `publish`, `export_flush`, `wills`, `events`, `access`, `subscribe` | PUBLISH, moves of sinks, wills, client events, access changes, SUBSCRIBE |
 //! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, session handover, CONNECT |
 //! | `admin`, `drain`, `reconcile` | operator and peer requests, shutdown, reconciliation |
 //!
@@ -36,6 +36,7 @@ mod drain;
 mod enrichment;
 mod events;
 mod export;
+mod export_flush;
 mod handover;
 mod inbox_tasks;
 mod inboxes;
@@ -97,6 +98,7 @@ pub use drain::{
 };
 pub use events::{EventBackpressure, Events};
 pub use export::{Exporter, IfFull, PlannedExports, RuleCounters, SinkKey, SinkProgress, shares::DiskLimit};
+pub use export_flush::ExportFlush;
 pub use inbox_tasks::shared_lag::SharedLag;
 pub use instance_limits::InstanceLimits;
 pub use metrics::describe_metrics;

@@ -17,11 +17,13 @@ use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// The time for all nodes to apply a move. Until then they store and send records in the previous groups.
+/// How long a move waits for the nodes. It exceeds the time to fence a dead one.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for tasks with the previous settings to finish, once their node has applied a move.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a change of a sink waits for the previous move. It allows for an election.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a change of a sink waits for the previous move. It allows for a failover.
+const STORE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Returns the group that stores all records of a sink with these settings.
 pub(crate) fn pinned_group(node: &Integration, name: &str, sink: &CompiledSink) -> Option<InboxGroup> {
@@ -54,14 +56,25 @@ pub(crate) fn is_stored(leader: &GroupLeader, name: &str, sink: &CompiledSink) -
 
 /// Keeps the placement of these settings stored until the future is dropped.
 pub(crate) async fn keep_stored(leader: &GroupLeader, name: &Arc<str>, sink: &Arc<CompiledSink>) {
-    let node = &leader.node;
+    let (node, group, pinned) = (&leader.node, leader.group, pinned_group(&leader.node, name, sink));
     loop {
         if !is_stored(leader, name, sink) && node.replication.groups().can_write_format(PLACEMENT_FORMAT) {
             if leader.inspect(|spools| spools.placement(name).is_some()) {
+                let flushed = async {
+                    while !node.broker.export_flush.flush_all(name, pinned, group).await {
+                        sleep(CHECK_INTERVAL).await;
+                    }
+                };
+                if timeout(FLUSH_TIMEOUT, flushed).await.is_err() {
+                    tracing::warn!(
+                        sink = &**name,
+                        group = group.0,
+                        "moving a sink although a node has not confirmed it"
+                    );
+                }
                 sleep(PROPAGATION_DELAY).await;
             }
             if let Some(revision) = revision_of(node, name, sink).await {
-                let (group, pinned) = (leader.group, pinned_group(node, name, sink));
                 let change = PlacementChange::Move { group, pinned, revision };
                 leader.try_change(SpoolChange::Placement(name.clone(), change)).await;
             }

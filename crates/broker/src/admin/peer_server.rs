@@ -3,6 +3,7 @@
 use crate::{
     admin::{clients::ClientAdmin, diagnostics::ClientDiagnostics, interests::InterestQueries},
     diagnostics::{packet_traces::PacketTraces, refusals::RefusalLog},
+    export_flush::ExportFlush,
     handover::Handover,
     inboxes::Inboxes,
     peers::{
@@ -25,6 +26,7 @@ pub struct PeerServer {
     handover: Arc<Handover>,
     wills: Arc<Wills>,
     slow_subscribers: SlowSubscribers,
+    export_flush: ExportFlush,
     clients: Arc<ClientAdmin>,
     interests: Arc<InterestQueries>,
     refusals: Arc<RefusalLog>,
@@ -49,6 +51,7 @@ impl PeerServer {
             handover: handover.clone(),
             wills: wills.clone(),
             slow_subscribers: SlowSubscribers::new(resources, inboxes),
+            export_flush: ExportFlush::new(resources),
             clients: clients.clone(),
             interests: interests.clone(),
             refusals: resources.refusals.clone(),
@@ -93,6 +96,9 @@ impl PeerServer {
             PeerRequest::FlushInboxWrites => {
                 let flushed = tokio::time::timeout(self.inboxes.change_timeout(), self.inboxes.flush_writes());
                 encode_flushed(flushed.await.is_ok())
+            }
+            PeerRequest::FlushExports { sink, pinned, group } => {
+                encode_flushed(self.export_flush.flush_local(sink, pinned, group).await)
             }
             PeerRequest::FlushWills { partition, through } => {
                 encode_flushed(self.wills.flush(partition, through).await)

@@ -73,6 +73,12 @@ impl Exporter {
         }
     }
 
+    /// The outcome follows those of all records that this node has proposed to the group.
+    pub(crate) fn propose_empty(&self, group: InboxGroup, incarnation: Incarnation) -> Option<PendingOutcome> {
+        let operation = self.operation(&PlannedExports { group, exports: Vec::new() }, None, None);
+        Some(self.log.as_ref()?.propose(group, incarnation, operation))
+    }
+
     /// The outcome is `Done` once every sink has its records.
     fn propose_parts<'a>(
         &self,

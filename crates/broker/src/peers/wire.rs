@@ -136,6 +136,12 @@ pub(crate) enum PeerRequest {
     },
     /// Returns one of these clients whose queue sources cannot extend further. Read-only.
     FindFullSubscriber(Vec<ClientId>),
+    /// Waits until `group` has the node's records so far. Fails unless the node pins the sink to `pinned`.
+    FlushExports {
+        sink: Arc<str>,
+        pinned: Option<InboxGroup>,
+        group: InboxGroup,
+    },
 }
 
 /// Identifies the session to locate for a handover.

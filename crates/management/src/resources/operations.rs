@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 /// How often a write of a sink waits again, because a concurrent one came first.
-const SINK_CONFLICTS_MAX: usize = 4;
+const SINK_CONFLICTS_MAX: usize = 8;
 
 /// A resource without its secrets. [`ResourceOperations::put`] accepts its JSON unchanged.
 #[derive(Serialize, Debug)]
