@@ -105,18 +105,21 @@ pub(crate) async fn stop_if_changed(node: &Integration, name: &str, sink: &Arc<C
 }
 
 /// Waits until all groups have stored the sink's placement, so that they see the same moves with the same revisions.
-/// Fails only during a move.
+/// Fails only during a move, or without a quorum.
 pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<(), IntegrationError> {
-    let mut is_moving = false;
+    if !node.replication.groups().can_write_format(PLACEMENT_FORMAT) {
+        return Ok(());
+    }
+    let mut may_be_moving = true;
     let wait = async {
-        if !node.replication.groups().can_write_format(PLACEMENT_FORMAT) || !node.catch_up.include_committed().await {
-            return;
+        while !node.catch_up.include_committed().await {
+            sleep(RETRY_DELAY).await;
         }
         loop {
             let Some(pinned) = node.sinks.load().get(name).map(|sink| pinned_group(node, name, sink)) else { return };
             let groups = node.replication.groups().inbox_groups();
             let stored = join_all(groups.map(|group| in_group(node, group, name))).await;
-            is_moving = stored.iter().flatten().any(|placement| placement.read_limit(pinned).is_some());
+            may_be_moving = stored.iter().flatten().any(|placement| placement.read_limit(pinned).is_some());
             if stored.iter().all(|placement| placement.as_ref().is_some_and(|one| one.pinned == pinned)) {
                 return;
             }
@@ -124,7 +127,7 @@ pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<
         }
     };
     match timeout(STORE_TIMEOUT, wait).await {
-        Err(_) if is_moving => Err(IntegrationError::Unavailable),
+        Err(_) if may_be_moving => Err(IntegrationError::Unavailable),
         _ => Ok(()),
     }
 }
