@@ -99,6 +99,7 @@ impl Broker {
             event_progress,
             authenticators,
             resources: catalog,
+            scale_out: _,
             identities,
             files,
             memory,

@@ -7,7 +7,7 @@ use crate::{
 };
 use rollcall_contracts::{
     Admission, ClaimEndListener, ClaimEndReason, DeviceIdentities, EnhancedAuthenticator, EventProgress, InboxLog,
-    LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, RetainedStore, RouteAnnouncer, SessionLinks,
+    LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, RetainedStore, RouteAnnouncer, ScaleOut, SessionLinks,
 };
 use rollcall_quota::FileBudget;
 use rollcall_resources::ResourceCatalog;
@@ -53,6 +53,8 @@ pub struct Extensions {
     /// The open files that the broker shares with the HTTP gateway.
     pub files: Arc<FileBudget>,
     pub memory: Option<Arc<dyn MemoryProbe>>,
+    /// Whether filtered feeds and pattern routes are active.
+    pub scale_out: Arc<ScaleOut>,
 }
 
 /// A shared handle to the node's connection registry. It is created before the broker, because the presence store also

@@ -82,6 +82,8 @@ pub const KEYS: &[Key] = &[
     key("cluster.offline_record_keep_s", U63, "How long the record of an offline client without a session is kept; at least lease_ms."),
     key("cluster.feed_entries_max", U32, "Number of recent connects and disconnects that each partition keeps for event consumers, 1000 to 10000000; about 250 bytes of memory each. Use the same value on all nodes. It can be changed with a restart."),
     key("cluster.route_summaries", ValueKind::TextList, "Up to 64 topic filters, such as `cmd/+`, that this node announces in place of the subscriptions they cover. Those subscriptions then cost other nodes nothing, but every message on such a topic goes to this node; see Capacity."),
+    key("cluster.filtered_feeds", ValueKind::Boolean, "Receive only the connects, disconnects and wills that this node needs. It takes effect in a cluster with more nodes than replicas."),
+    key("cluster.pattern_routes", ValueKind::Boolean, "Announce subscriptions that contain the client id, such as `devices/ID/#`, as one pattern; publishers then look up the client's node. It takes effect in a cluster with more nodes than replicas."),
     key("cluster.keep_way_back", ValueKind::Boolean, "Write only formats of the release that the cluster came from, to allow a rollback; see Upgrade."),
     key("cluster.await_restore", ValueKind::Boolean, "Serve no clients until a backup is restored into the new cluster. It has no effect afterwards."),
     key("cluster.secret", ValueKind::Secret, "Shared secret that authenticates nodes by challenge and response. It is never sent, and does not encrypt traffic. Required outside loopback unless cluster.tls is set."),

@@ -22,6 +22,7 @@ pub mod mutants;
 mod presence;
 mod quota;
 mod rebalance;
+mod scale_out;
 mod statistics;
 pub mod trace;
 
@@ -95,4 +96,5 @@ pub use rebalance::{
     RebalanceState, RebalanceStatus, Rebalancer,
 };
 pub use rollcall_routing::{ConditionCheck, filter_matches};
+pub use scale_out::ScaleOut;
 pub use statistics::{ClusterStatistics, Load, Statistics, StatisticsQuery};

@@ -143,6 +143,7 @@ impl Components {
                 identities: Some(replication.identities().clone()),
                 files: files.clone(),
                 memory: Some(Arc::new(ProcessMemory::default())),
+                scale_out: replication.groups().scale_out().clone(),
             },
         );
         maintenance.spawn(publish_events(device_events, broker.session_events.clone()));

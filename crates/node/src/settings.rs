@@ -347,6 +347,8 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, initial_forma
             catalog.watch::<UserLimitKind>().load_full()
         },
         feed_entries_max: config.cluster.feed_entries_max,
+        filtered_feeds: config.cluster.filtered_feeds,
+        pattern_routes: config.cluster.pattern_routes,
         format_version_max: crate::rollback::format_version_max(config, initial_format),
         await_restore: config.cluster.await_restore,
         inbox_bytes_per_snapshot: scale_to_disk(

@@ -44,6 +44,10 @@ pub struct GroupsConfig {
     pub queue_policy: QueuePolicy,
     /// Whether inbox groups queue QoS 0 messages for offline clients. The leader's value applies to all replicas.
     pub queue_qos_0: bool,
+    /// Whether this node reads only the feed entries that it needs, once members outnumber replicas.
+    pub filtered_feeds: bool,
+    /// Whether filters that contain the client id are announced as one pattern, once members outnumber replicas.
+    pub pattern_routes: bool,
     /// The newest format version that this node writes, even if all members can read a newer one.
     pub format_version_max: u8,
     /// If set, the node serves no clients and no presence queries until a backup is restored.
@@ -79,6 +83,8 @@ impl Default for GroupsConfig {
             compile_user_limits: |_| Arc::default(),
             queue_policy: QueuePolicy::default(),
             queue_qos_0: false,
+            filtered_feeds: true,
+            pattern_routes: true,
             format_version_max: u8::MAX,
             await_restore: false,
         }

@@ -29,6 +29,8 @@ pub const SECTIONS_FORMAT_VERSION: u8 = rollcall_cluster::FIRST_ADOPTED_FORMAT;
 pub const INBOX_FORMAT_VERSION: u8 = 6;
 /// The newest version of the commands and snapshots of inbox groups.
 pub const NEWEST_INBOX_FORMAT_VERSION: u8 = 8;
+/// The version from which all members support filtered feeds and pattern routes.
+pub const SCALE_OUT_FORMAT_VERSION: u8 = 8;
 /// The version of the commands and snapshots that record the offset between real time and cluster time.
 pub const REAL_TIME_FORMAT_VERSION: u8 = 5;
 /// The version of a snapshot of the cluster group that includes liveness data.

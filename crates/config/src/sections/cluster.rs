@@ -29,6 +29,10 @@ pub struct ClusterConfig {
     pub feed_entries_max: u32,
     /// Topic filters that this node announces to the others in place of the subscriptions that they cover.
     pub route_summaries: Vec<String>,
+    /// Whether this node reads only the feed entries that it needs, once members outnumber replicas.
+    pub filtered_feeds: bool,
+    /// Whether filters that contain the client id are announced as one pattern, once members outnumber replicas.
+    pub pattern_routes: bool,
     /// Whether to write only formats of the release that the cluster came from, to allow a rollback.
     pub keep_way_back: bool,
     /// Whether `keep_way_back` treats a new cluster as one from release 0.1.0, so that tests reach the old formats
@@ -76,6 +80,8 @@ impl Default for ClusterConfig {
             offline_record_keep_s: 604_800,
             feed_entries_max: 131_072,
             route_summaries: Vec::new(),
+            filtered_feeds: true,
+            pattern_routes: true,
             keep_way_back: false,
             simulate_upgrade: false,
             await_restore: false,

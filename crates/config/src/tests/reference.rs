@@ -42,6 +42,8 @@ fn everything_set() -> Config {
         offline_record_keep_s: plain.offline_record_keep_s,
         feed_entries_max: plain.feed_entries_max,
         route_summaries: plain.route_summaries,
+        filtered_feeds: plain.filtered_feeds,
+        pattern_routes: plain.pattern_routes,
         keep_way_back: plain.keep_way_back,
         simulate_upgrade: plain.simulate_upgrade,
         await_restore: plain.await_restore,

@@ -55,6 +55,7 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
     loop {
         changes.borrow_and_update();
         groups.refresh_restore_flag();
+        groups.refresh_scale_out();
         gauges.set(group.handle.is_leader(), group.replica.position().index);
         count_members(&group.replica.read().state);
         promises.check(&group.replica.read(), &group.handle.violations);

@@ -32,12 +32,15 @@ use crate::{
         live_nodes::NodeLiveness,
         stores::StartRaft,
     },
-    payload::{BASELINE_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
+    payload::{
+        BASELINE_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION, SCALE_OUT_FORMAT_VERSION,
+        SECTIONS_FORMAT_VERSION,
+    },
     replica::AppliedPosition,
 };
 use arc_swap::ArcSwap;
 use rollcall_cluster::ClusterState;
-use rollcall_contracts::{ClaimEndListener, PeerLinks, StatusError};
+use rollcall_contracts::{ClaimEndListener, PeerLinks, ScaleOut, StatusError};
 use rollcall_types::{ClientId, GroupId, InboxGroup, NodeId, NodeName, PartitionId, partition_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -75,6 +78,7 @@ pub struct Groups {
     inboxes_bootstrapped: AtomicBool,
     /// The format version that the cluster has adopted, cached from the cluster state.
     adopted_format: AtomicU8,
+    scale_out: Arc<ScaleOut>,
     topology: ArcSwap<Topology>,
     leader_hints: BTreeMap<GroupId, AtomicU64>,
     round_robin_index: AtomicUsize,
@@ -128,6 +132,7 @@ impl Groups {
             inboxes: ArcSwap::default(),
             inboxes_bootstrapped,
             adopted_format,
+            scale_out: Arc::default(),
             topology: ArcSwap::from_pointee(topology),
             leader_hints,
             round_robin_index: AtomicUsize::new(0),
@@ -186,6 +191,21 @@ impl Groups {
             let _ = watch.changed().await;
         }
         self.adopted_format.fetch_max(version, Ordering::SeqCst);
+    }
+
+    /// Returns the switches for filtered feeds and pattern routes, which follow the cluster state.
+    #[must_use]
+    pub fn scale_out(&self) -> &Arc<ScaleOut> {
+        &self.scale_out
+    }
+
+    pub(crate) fn refresh_scale_out(&self) {
+        let is_adopted = self.can_write_format(SCALE_OUT_FORMAT_VERSION);
+        let state = &self.cluster.replica.read().state;
+        let applies = is_adopted
+            && state.settings().is_some_and(|settings| state.members().len() > usize::from(settings.replicas));
+        self.scale_out.set_filtered_feeds(applies && self.config.filtered_feeds);
+        self.scale_out.set_pattern_routes(applies && self.config.pattern_routes);
     }
 
     /// Returns the match index of `node` in each group that this node leads.

@@ -1,0 +1,33 @@
+//! Switches for the mechanisms that spare a node the work for other nodes' clients.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether this node uses filtered feeds and pattern routes. The default has both off.
+///
+/// Each is on while it is configured, the cluster has adopted format 8, and members outnumber replicas. The values
+/// change at run time and may differ between nodes, so a node must serve its peers' use of either mechanism regardless.
+#[derive(Debug, Default)]
+pub struct ScaleOut {
+    filtered_feeds: AtomicBool,
+    pattern_routes: AtomicBool,
+}
+
+impl ScaleOut {
+    #[must_use]
+    pub fn filtered_feeds(&self) -> bool {
+        self.filtered_feeds.load(Ordering::Acquire)
+    }
+
+    #[must_use]
+    pub fn pattern_routes(&self) -> bool {
+        self.pattern_routes.load(Ordering::Acquire)
+    }
+
+    pub fn set_filtered_feeds(&self, active: bool) {
+        self.filtered_feeds.store(active, Ordering::Release);
+    }
+
+    pub fn set_pattern_routes(&self, active: bool) {
+        self.pattern_routes.store(active, Ordering::Release);
+    }
+}
