@@ -1,5 +1,6 @@
 //! Connects to a Kafka cluster, and explains failures to operators.
 
+use super::tunnel::Tunnel;
 use crate::Context;
 use futures_util::future::{join_all, select_ok};
 use krafka::{
@@ -9,8 +10,9 @@ use krafka::{
     consumer::Consumer,
     error::ErrorCode,
 };
+use rollcall_outbound_tls::ClientTls;
 use rollcall_resources::integration::{ConnectorError, KafkaConnectionSettings, KafkaSaslMechanism};
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,6 +44,7 @@ pub(super) struct Connection {
     pub(super) brokers: Vec<BrokerInfo>,
     /// Only a consumer exposes the client's metadata cache. This one is closed, which does not affect that.
     metadata: Consumer,
+    tunnel: Option<Arc<Tunnel>>,
 }
 
 impl Connection {
@@ -50,21 +53,47 @@ impl Connection {
         context: &Context,
         options: Options,
     ) -> Result<Self, ConnectorError> {
-        let security = security(settings, context)?;
+        let tls = settings.tls.map(|tls| context.tls(tls)).transpose()?;
+        let connection = Self::bootstrap(settings, context, options, tls.as_ref()).await?;
+        // A broker that was just discovered may have another kind of certificate.
+        if connection.tunnel.is_none() && tls.as_ref().is_some_and(|tls| needs_tunnel(settings, context, tls)) {
+            return Self::bootstrap(settings, context, options, tls.as_ref()).await;
+        }
+        Ok(connection)
+    }
+
+    async fn bootstrap(
+        settings: KafkaConnectionSettings<'_>,
+        context: &Context,
+        options: Options,
+        tls: Option<&ClientTls>,
+    ) -> Result<Self, ConnectorError> {
+        let (mut security, mut tunnel) = (authentication(settings, context)?, None);
+        match tls {
+            Some(tls) if needs_tunnel(settings, context, tls) => {
+                let failed = |error| ConnectorError::new(format!("cannot open a loopback port for Kafka: {error}"));
+                tunnel = Some(Arc::new(Tunnel::open(tls.config.clone()).await.map_err(failed)?));
+            }
+            Some(tls) => security = security.with_tls(tls_config(tls)),
+            None => {}
+        }
         let bootstrap = |servers: &[String]| {
-            let builder = Kafka::builder(servers.join(","))
+            let mut builder = Kafka::builder(servers.join(","))
                 .client_id(format!("rollcall-{}-{}", context.name, context.instance))
                 .security(security.clone())
                 .connect_timeout(CONNECT_TIMEOUT)
                 .request_timeout(options.request_timeout)
                 .metadata_max_age(METADATA_MAX_AGE)
                 .allow_auto_create_topics(options.creates_topics);
+            if let Some(tunnel) = &tunnel {
+                builder = builder.proxy(tunnel.proxy.clone());
+            }
             bounded(async {
                 let kafka = builder.connect().await?;
                 let metadata = kafka.consumer_without_group().metrics_push(false).build().await?;
                 let brokers = metadata.fetch_metadata(None).await?.brokers;
                 metadata.close().await?;
-                Ok(Connection { kafka, brokers, metadata })
+                Ok(Connection { kafka, brokers, metadata, tunnel: tunnel.clone() })
             })
         };
         let mut others = context.discovered.lock().clone();
@@ -73,7 +102,7 @@ impl Connection {
             Err(error) if !others.is_empty() => bootstrap(&others).await.map_err(|_| error),
             result => result,
         };
-        let connection = connection.map_err(|error| bootstrap_failure(settings, &error))?;
+        let connection = connection.map_err(|error| bootstrap_failure(settings, &detail(&error, tunnel.as_deref())))?;
         *context.discovered.lock() = connection.brokers.iter().map(|broker| broker.address().to_string()).collect();
         // The client would only report a timeout, without the address.
         if !connection.brokers.is_empty() {
@@ -143,7 +172,7 @@ impl Connection {
                     "cannot {action}: timed out without an acknowledgement. Check the brokers and min.insync.replicas"
                 )
             }
-            None => format!("cannot {action}: {error}"),
+            None => format!("cannot {action}: {}", detail(error, self.tunnel.as_deref())),
         })
     }
 }
@@ -180,8 +209,8 @@ async fn probe(broker: &BrokerInfo) -> Result<(), String> {
     ))
 }
 
-fn security(settings: KafkaConnectionSettings<'_>, context: &Context) -> Result<AuthConfig, ConnectorError> {
-    let security = match settings.username.zip(settings.password) {
+fn authentication(settings: KafkaConnectionSettings<'_>, context: &Context) -> Result<AuthConfig, ConnectorError> {
+    Ok(match settings.username.zip(settings.password) {
         None => AuthConfig::plaintext(),
         Some((username, password)) => {
             let password = context.reveal(password)?;
@@ -191,22 +220,39 @@ fn security(settings: KafkaConnectionSettings<'_>, context: &Context) -> Result<
                 KafkaSaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password),
             }
         }
-    };
-    let Some(tls) = settings.tls else { return Ok(security) };
-    let tls = context.tls(tls)?;
+    })
+}
+
+fn needs_tunnel(settings: KafkaConnectionSettings<'_>, context: &Context, tls: &ClientTls) -> bool {
+    let discovered = context.discovered.lock();
+    settings.bootstrap_servers.iter().chain(discovered.iter()).any(|address| {
+        let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+        tls.needs_verifier(host.trim_matches(['[', ']']))
+    })
+}
+
+fn tls_config(tls: &ClientTls) -> TlsConfig {
     let mut config = TlsConfig::new();
-    if let Some(authorities) = tls.authorities {
-        config = config.with_ca_cert_pem(authorities.pem);
+    if let Some(authorities) = &tls.authorities {
+        config = config.with_ca_cert_pem(authorities.pem.clone());
     }
-    if let Some(identity) = tls.identity {
-        config = config.with_client_cert_pem(identity.chain, identity.key.into_bytes());
+    if let Some(identity) = &tls.identity {
+        config = config.with_client_cert_pem(identity.chain.clone(), identity.key.clone().into_bytes());
     }
-    Ok(security.with_tls(config))
+    config
+}
+
+fn detail(error: &KrafkaError, tunnel: Option<&Tunnel>) -> String {
+    match tunnel.filter(|_| code(error).is_none()).and_then(Tunnel::take_error) {
+        // The user has configured no proxy.
+        Some(cause) if error.to_string().contains("SOCKS5") => cause.to_string(),
+        Some(cause) => format!("{error}; {cause}"),
+        None => error.to_string().replace("SOCKS5 proxy", "TLS"),
+    }
 }
 
 /// The client reports most causes only as text. The tests check each phrase against the pinned version.
-fn bootstrap_failure(settings: KafkaConnectionSettings<'_>, error: &KrafkaError) -> ConnectorError {
-    let detail = error.to_string();
+fn bootstrap_failure(settings: KafkaConnectionSettings<'_>, detail: &str) -> ConnectorError {
     let text = detail.to_lowercase();
     let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     let advice = if mentions(&["unsupportedsaslmechanism"]) {
@@ -216,8 +262,7 @@ fn bootstrap_failure(settings: KafkaConnectionSettings<'_>, error: &KrafkaError)
     } else if mentions(&["sasl authentication"]) {
         "authentication failed. Check username and password"
     } else if mentions(&["causedasendentity"]) {
-        // The client accepts no custom verifier.
-        "the server's certificate is marked as an authority; issue it with basicConstraints=CA:FALSE"
+        "the broker's certificate is self-signed. Check tls.ca: it must be that certificate, with the host in subjectAltName"
     } else if mentions(&["invalid peer certificate"]) {
         "the broker's certificate is not trusted. Check tls.ca and the host name"
     } else if mentions(&["received fatal alert"]) {

@@ -7,6 +7,7 @@ mod offsets;
 mod producer;
 mod runtime;
 mod topics;
+mod tunnel;
 
 use crate::Context;
 use rollcall_resources::integration::{KafkaSinkSettings, KafkaSourceSettings, Sink, Source};

@@ -4,7 +4,7 @@ use crate::batches::*;
 use futures_util::future::join_all;
 use rollcall_connectors::kafka;
 use rollcall_resources::integration::{KafkaSinkSettings, KafkaSourceSettings, RecordOutcome, Sink, Source};
-use rollcall_test_servers::{Kafka, KafkaOptions, PASSWORD, StoredRecord, USERNAME, free_port};
+use rollcall_test_servers::{Kafka, KafkaOptions, PASSWORD, StoredRecord, TlsIdentity, USERNAME, free_port};
 use serde_json::{Value, json};
 use std::{
     collections::HashMap,
@@ -222,7 +222,22 @@ async fn outages_lose_and_reorder_nothing(server: &mut Kafka) {
 
 #[tokio::test]
 async fn connections_are_secured_and_their_failures_explained() {
-    let (identity, stranger, advertised_port) = (identity(), identity(), free_port());
+    assert_secured(identity(), identity()).await;
+}
+
+#[tokio::test]
+async fn a_certificate_that_is_its_own_authority_is_accepted() {
+    let authority = || {
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let key = rcgen::KeyPair::generate().unwrap();
+        TlsIdentity { certificate: params.self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
+    };
+    assert_secured(authority(), authority()).await;
+}
+
+async fn assert_secured(identity: TlsIdentity, stranger: TlsIdentity) {
+    let advertised_port = free_port();
     let options =
         KafkaOptions { auto_create_topics: true, tls: Some(identity.clone()), advertised_port: Some(advertised_port) };
     let Some(server) = Kafka::start("Kafka's security settings", &options) else { return };
