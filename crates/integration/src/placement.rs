@@ -110,7 +110,7 @@ pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<
     if !node.replication.groups().can_write_format(PLACEMENT_FORMAT) {
         return Ok(());
     }
-    let mut may_be_moving = true;
+    let mut on_timeout = Err(IntegrationError::Unavailable);
     let wait = async {
         while !node.catch_up.include_committed().await {
             sleep(RETRY_DELAY).await;
@@ -119,15 +119,14 @@ pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<
             let Some(pinned) = node.sinks.load().get(name).map(|sink| pinned_group(node, name, sink)) else { return };
             let groups = node.replication.groups().inbox_groups();
             let stored = join_all(groups.map(|group| in_group(node, group, name))).await;
-            may_be_moving = stored.iter().flatten().any(|placement| placement.read_limit(pinned).is_some());
+            let is_moving = stored.iter().flatten().any(|placement| placement.read_limit(pinned).is_some());
+            on_timeout = if is_moving { Err(IntegrationError::ChangePending) } else { Ok(()) };
             if stored.iter().all(|placement| placement.as_ref().is_some_and(|one| one.pinned == pinned)) {
                 return;
             }
             sleep(RETRY_DELAY).await;
         }
     };
-    match timeout(STORE_TIMEOUT, wait).await {
-        Err(_) if may_be_moving => Err(IntegrationError::Unavailable),
-        _ => Ok(()),
-    }
+    let waited = timeout(STORE_TIMEOUT, wait).await;
+    waited.or(on_timeout)
 }

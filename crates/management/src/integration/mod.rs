@@ -106,6 +106,7 @@ pub(super) async fn run<T>(
             "no_status_rule",
             "no enabled rules send $events/client_connected or $events/client_disconnected to this sink",
         ),
+        IntegrationError::ChangePending => crate::resources::problems::CHANGE_PENDING,
         IntegrationError::FormatNotAdopted => Problem::OLDER_MEMBERS,
         IntegrationError::Unavailable => {
             Problem::unavailable("no_quorum", "an inbox group did not respond in time; retry")

@@ -10,13 +10,14 @@ use rollcall_cluster::{
 use rollcall_contracts::{AccessChangeRequest, AccessControl, Account, Role};
 use rollcall_resources::{
     DynResourceKind, InvalidResource, ResourceKind as _, ResourceSnapshot, ResourceWarning, ResourceWrite, SinkKind,
-    integration::IntegrationAdmin, validate_resource_name,
+    integration::{IntegrationAdmin, IntegrationError},
+    validate_resource_name,
 };
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 /// How often a write of a sink waits again, because a concurrent one came first.
-const SINK_CONFLICTS_MAX: usize = 8;
+const SINK_CONFLICTS_MAX: usize = 64;
 
 /// A resource without its secrets. [`ResourceOperations::put`] accepts its JSON unchanged.
 #[derive(Serialize, Debug)]
@@ -50,6 +51,10 @@ pub(crate) enum ResourceError {
     FormatNotAdopted(u8),
     Refused(ClusterRefusal),
     NoQuorum,
+    /// No quorum responded before the change was proposed.
+    NotProposed,
+    /// An earlier change of the sink has not reached all inbox groups.
+    ChangePending,
 }
 
 /// The operations of one caller on one kind.
@@ -95,19 +100,25 @@ impl ResourceOperations<'_> {
         body: Value,
         only_if: Condition,
     ) -> Result<Written, ResourceError> {
-        if self.kind.path == SinkKind::PATH {
-            self.validate_put(name, body.clone(), only_if.clone())?;
-            for _ in 0..SINK_CONFLICTS_MAX {
-                let tag = self.stored(name)?.map(|stored| stored.tag);
-                integration.wait_until_writable(name).await.map_err(|_| ResourceError::NoQuorum)?;
-                let Some(tag) = tag.filter(|tag| only_if.is_met_by(Some(*tag))) else { break };
-                match self.put(name, body.clone(), Condition::Tagged(vec![tag])).await {
-                    Err(ResourceError::Refused(ClusterRefusal::ConditionFailed)) => {}
-                    result => return result,
-                }
+        if self.kind.path != SinkKind::PATH {
+            return self.put(name, body, only_if).await;
+        }
+        self.validate_put(name, body.clone(), only_if.clone())?;
+        for _ in 0..SINK_CONFLICTS_MAX {
+            let tag = self.stored(name)?.map(|stored| stored.tag);
+            integration.wait_until_writable(name).await.map_err(|error| match error {
+                IntegrationError::ChangePending => ResourceError::ChangePending,
+                _ => ResourceError::NotProposed,
+            })?;
+            let Some(tag) = tag.filter(|tag| only_if.is_met_by(Some(*tag))) else {
+                return self.put(name, body, only_if).await;
+            };
+            match self.put(name, body.clone(), Condition::Tagged(vec![tag])).await {
+                Err(ResourceError::Refused(ClusterRefusal::ConditionFailed)) => {}
+                result => return result,
             }
         }
-        self.put(name, body, only_if).await
+        Err(ResourceError::ChangePending)
     }
 
     /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.

@@ -12,6 +12,11 @@ use rollcall_resources::DynResourceKind;
 const DETAIL_BYTES_MAX: usize = 1024;
 
 pub(crate) const INVALID_RESOURCE: Problem = Problem::invalid("invalid_resource", "the resource is invalid");
+pub(crate) const CHANGE_PENDING: Problem = Problem::unavailable(
+    "change_pending",
+    "an earlier change of this sink is still in progress, which takes longer after a node has failed; this change was \
+     not applied, so retry it",
+);
 const UNKNOWN_RESOURCE: Problem =
     Problem::new(StatusCode::NOT_FOUND, "unknown_resource", "there is no resource with this name");
 const RESOURCE_IN_USE: Problem =
@@ -41,6 +46,10 @@ impl DetailedProblem {
         let (problem, detail) = match error {
             ResourceError::RoleTooLow => return Problem::ROLE_TOO_LOW.into(),
             ResourceError::NoQuorum => return Problem::NO_QUORUM.into(),
+            ResourceError::NotProposed => {
+                (Problem::NO_QUORUM, "timed out waiting for a quorum; the change was not applied".to_owned())
+            }
+            ResourceError::ChangePending => return CHANGE_PENDING.into(),
             ResourceError::Invalid(invalid) => (INVALID_RESOURCE, invalid.to_string()),
             ResourceError::FormatNotAdopted(version) => (
                 Problem::OLDER_MEMBERS,

@@ -24,6 +24,8 @@ pub enum IntegrationError {
     NoStatusRule,
     #[error("the cluster does not use the required stored format yet")]
     FormatNotAdopted,
+    #[error("an earlier change of the sink is still in progress")]
+    ChangePending,
 }
 
 /// A sink's state, summed over all inbox groups. `accepted` is the sum of all other counts of records.

@@ -67,8 +67,8 @@ impl IntegrationAdmin for Unconfigured {
         Err(IntegrationError::NotFound)
     }
 
-    async fn wait_until_writable(&self, _: &str) -> Result<(), IntegrationError> {
-        Ok(())
+    async fn wait_until_writable(&self, sink: &str) -> Result<(), IntegrationError> {
+        if sink == "moving" { Err(IntegrationError::ChangePending) } else { Ok(()) }
     }
 
     async fn wait_until_removed(&self, _: &str, _: &str) {}

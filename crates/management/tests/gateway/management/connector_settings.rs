@@ -179,3 +179,11 @@ fn before_format_8_only_a_plain_mqtt_sink_is_accepted_and_a_dry_run_predicts_tha
         assert!(response.contains("older_members"), "{response}");
     }
 }
+
+#[test]
+fn a_change_behind_an_unfinished_one_names_it_and_is_not_applied() {
+    let (_running, mut connection) = with_format_7();
+    let refusal = put(&mut connection, "sinks/moving", &json!({"type": "mqtt", "url": "mqtt://h"})).to_string();
+    assert!(refusal.contains("change_pending") && refusal.contains("not applied"), "{refusal}");
+    assert_eq!(first(&mut connection, "sinks"), Value::Null);
+}
