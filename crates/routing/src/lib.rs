@@ -14,7 +14,9 @@
 mod affinity;
 mod conditions;
 mod destinations;
+mod pattern_routes;
 mod peer_routes;
+mod route_matches;
 mod route_table;
 mod routes;
 mod shared;
@@ -22,12 +24,14 @@ mod summaries;
 
 pub use affinity::Affinity;
 pub use conditions::{ConditionCache, ConditionCheck, IgnoreConditions, SubscriptionCondition};
-pub use peer_routes::{PeerRoutes, RouteMatches, UpdateOutcome};
+pub use pattern_routes::PatternMatch;
+pub use peer_routes::{PeerRoutes, UpdateOutcome};
 pub use rollcall_filters::{AddOutcome, SubscriptionTable, filter_matches};
 pub use rollcall_types::{
     SHARE_PREFIX, TOPIC_BYTES_MAX, TopicFilterError, TopicNameError, check_topic_filter, check_topic_name,
     split_shared, topic_levels,
 };
+pub use route_matches::RouteMatches;
 pub use routes::{OwnRoutes, Route, RouteChange, RouteDigest, RouteSnapshot};
 pub use shared::{Group, SelectionInput, Strategy, hash_of_client};
 pub use summaries::announced_filter;

@@ -6,15 +6,18 @@
 //! drops them.
 
 use crate::{
-    Affinity, ConditionCache, ConditionCheck, Group, Route, RouteChange, RouteDigest, RouteSnapshot, SelectionInput,
+    Affinity, ConditionCache, Group, Route, RouteChange, RouteDigest, RouteMatches, RouteSnapshot, SelectionInput,
     Strategy, SubscriptionCondition, SubscriptionTable,
     destinations::GroupDestinations,
     filter_matches,
+    pattern_routes::PatternRoutes,
     route_table::RouteTable,
     routes::{Members, route_hash},
     split_shared,
 };
-use rollcall_types::{ConditionId, Destination, InboxGroup, Incarnation, LogIndex, NodeId, QoS, split_condition};
+use rollcall_types::{
+    ConditionId, Destination, IdPattern, InboxGroup, Incarnation, LogIndex, NodeId, QoS, split_condition,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -53,6 +56,7 @@ pub struct PeerRoutes {
     inbox_indexes: BTreeMap<InboxGroup, LogIndex>,
     /// The conditions of the entries in `groups` that have one.
     group_conditions: BTreeMap<Arc<str>, Arc<SubscriptionCondition>>,
+    patterns: PatternRoutes,
     cache: ConditionCache,
     me: NodeId,
 }
@@ -68,42 +72,6 @@ struct Peer {
     sequence: Option<u64>,
     digest: u64,
     shared: BTreeMap<Arc<str>, Members>,
-}
-
-/// The other nodes, inbox groups and shared subscriptions that match a message.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RouteMatches {
-    /// Nodes that have a matching non-shared subscription or whose routes are unknown.
-    pub nodes: BTreeSet<NodeId>,
-    /// The subset of `nodes` whose routes are unknown.
-    pub unannounced: BTreeSet<NodeId>,
-    /// Inbox groups that have a matching non-shared subscription.
-    pub inboxes: BTreeSet<InboxGroup>,
-    /// The full filters of matching shared subscriptions that have members on other nodes or in inbox groups.
-    pub groups: BTreeSet<Arc<str>>,
-    /// The conditions of the matching non-shared subscriptions in inbox groups. `inboxes` does not cover them.
-    pub inbox_conditions: BTreeMap<(InboxGroup, ConditionId), Arc<SubscriptionCondition>>,
-    /// For each group with a matching condition or QoS 0 route, the log index up to which its routes are known.
-    pub inbox_indexes: BTreeMap<InboxGroup, LogIndex>,
-    /// The entries of `groups` that have a condition.
-    group_conditions: Vec<(Arc<str>, Arc<SubscriptionCondition>)>,
-}
-
-impl RouteMatches {
-    #[must_use]
-    pub fn has_conditions(&self) -> bool {
-        !self.inbox_conditions.is_empty() || !self.group_conditions.is_empty()
-    }
-
-    /// Removes the subscriptions whose condition the message does not pass.
-    pub fn apply_conditions(&mut self, check: &dyn ConditionCheck) {
-        self.inbox_conditions.retain(|_, condition| check.passes(condition));
-        for (group, condition) in self.group_conditions.drain(..) {
-            if !check.passes(&condition) {
-                self.groups.remove(&group);
-            }
-        }
-    }
 }
 
 impl PeerRoutes {
@@ -213,9 +181,17 @@ impl PeerRoutes {
     }
 
     /// Returns the other nodes, inbox groups and shared subscriptions that match a message with this topic and QoS,
-    /// before conditions are applied.
+    /// before conditions are applied. A pattern route matches for every destination that announced it.
     #[must_use]
     pub fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
+        let mut matches = self.matching_routes_unresolved(topic, qos);
+        matches.include_all_announcers();
+        matches
+    }
+
+    /// Like [`Self::matching_routes`], but the caller must resolve [`RouteMatches::patterns`].
+    #[must_use]
+    pub fn matching_routes_unresolved(&self, topic: &str, qos: QoS) -> RouteMatches {
         let unknown = |(node, peer): (&NodeId, &Peer)| {
             let unannounced = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
             unannounced.then_some(*node)
@@ -224,6 +200,9 @@ impl PeerRoutes {
         let mut interested = RouteMatches { nodes: unannounced.clone(), unannounced, ..RouteMatches::default() };
         self.add_inbox_matches(topic, qos, &mut interested);
         self.add_peer_matches(topic, qos, &mut interested);
+        interested.patterns = self.patterns.matches(topic, qos, |group| {
+            interested.inbox_indexes.insert(group, self.inbox_indexes.get(&group).copied().unwrap_or_default());
+        });
         let with_condition =
             |group: &Arc<str>| Some((Arc::clone(group), Arc::clone(self.group_conditions.get(group)?)));
         if !self.group_conditions.is_empty() {
@@ -298,6 +277,8 @@ impl PeerRoutes {
             } else {
                 self.conditional_inboxes.add(key, filter, self.cache.compile(text));
             }
+        } else if let Some(pattern) = IdPattern::from_route_key(filter) {
+            self.patterns.set_inboxes(inboxes, pattern, (count > 0).then_some(offline));
         } else {
             self.has_qos_0_inboxes |= offline && count > 0;
             self.inboxes.set(inboxes, filter, (count > 0).then_some(offline));
@@ -352,7 +333,11 @@ impl PeerRoutes {
         let members = Members { count: route.count, offline: route.offline, qos_0_only: route.qos_0_only };
         let (key, condition) = split_condition(&route.filter);
         let Some((_, filter)) = split_shared(key) else {
-            let before = self.nodes.set(node, &route.filter, (members.total() > 0).then_some(members.count == 0));
+            let qos_0_only = (members.total() > 0).then_some(members.count == 0);
+            let before = match IdPattern::from_route_key(&route.filter) {
+                Some(pattern) => self.patterns.set_node(node, pattern, qos_0_only),
+                None => self.nodes.set(node, &route.filter, qos_0_only),
+            };
             let before = before.map(Members::non_shared).unwrap_or_default();
             peer.digest ^= route_hash(&route.filter, before) ^ route_hash(&route.filter, members);
             return;
@@ -390,6 +375,7 @@ impl PeerRoutes {
         peer.sequence = None;
         peer.digest = 0;
         self.nodes.remove_all(node);
+        self.patterns.remove_node(node);
         for text in shared.into_keys() {
             self.set_members(&text, None, Destination::Peer(node), Members::default());
             self.shared_on_nodes.remove_all(&(node, text));

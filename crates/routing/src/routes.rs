@@ -25,6 +25,7 @@ pub struct RouteChange {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Route {
     /// The topic filter. For a shared subscription it is the share key, joined with the condition if there is one.
+    /// For a pattern route it is the [`rollcall_types::IdPattern::route_key`].
     pub filter: String,
     /// The number of subscriptions that receive messages of any QoS. If a shared subscription has connected members,
     /// its offline members are not counted.
