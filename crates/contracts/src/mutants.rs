@@ -51,6 +51,8 @@ pub enum Mutant {
     AcknowledgedBeforeCommit,
     /// A message for inboxes is acknowledged when it is queued, before a quorum has committed it.
     PublishAcknowledgedBeforeCommit,
+    /// A forwarded message is acknowledged when it is queued, before the subscriber's node has it.
+    AcknowledgedBeforePeerReceipt,
     /// A node that lost its lease never registers a new incarnation.
     NeverRegistersAgain,
     /// The log is never synced to disk.

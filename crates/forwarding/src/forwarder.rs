@@ -14,9 +14,9 @@ use futures_util::future::{Either, join_all};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rollcall_contracts::{
     EnqueueFuture, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks, PeerPublisher, PendingAcks,
-    RouteAnnouncer, RoutePropagation, UnservedGroup,
+    RouteAnnouncer, RoutePropagation, UnservedGroup, mutants::Mutant,
 };
-use rollcall_mesh::{EnqueueError, ItemOutcome, Mesh, OutgoingStreams, PendingReceipt, StreamInitializer};
+use rollcall_mesh::{EnqueueError, ItemOutcome, OutgoingStreams, PendingReceipt, StreamInitializer, StreamTransport};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::{ConditionCheck, RouteMatches, Strategy};
 use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
@@ -131,7 +131,7 @@ impl Forwarder {
     /// announced in place of the filters that it covers.
     pub fn new(
         me: NodeId,
-        mesh: Arc<Mesh>,
+        mesh: Arc<dyn StreamTransport>,
         strategy: Strategy,
         summaries: Vec<String>,
         inboxes: Arc<dyn InboxRouteProgress>,
@@ -399,6 +399,9 @@ fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingRece
 /// Waits until every peer has responded or is no longer live.
 async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PeerAcks {
     let (mut unserved, mut rejected) = (Vec::new(), false);
+    if Mutant::AcknowledgedBeforePeerReceipt.is_on() {
+        return PeerAcks { unserved, rejected };
+    }
     for ((peer, part), sent) in peers.into_iter().zip(sent) {
         let answer = match sent {
             Some(sent) => sent.wait_for_response().await,

@@ -38,3 +38,4 @@ pub use resolve::{Resolve, SystemResolver};
 pub use streams::incoming::{IncomingStreams, ItemOutcome, StreamItemHandler};
 pub use streams::outgoing::{OutgoingStreams, StreamInitializer};
 pub use streams::queue::{EnqueueError, PendingReceipt};
+pub use streams::transport::{PendingBatch, StreamTransport};

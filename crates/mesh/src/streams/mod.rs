@@ -5,3 +5,4 @@ pub(crate) mod outgoing;
 pub(crate) mod queue;
 #[cfg(test)]
 mod reordering_test;
+pub(crate) mod transport;

@@ -7,24 +7,23 @@
 //! the mesh.
 
 use crate::{
-    Mesh,
     limits::{STREAM_ACK_TIMEOUT, STREAM_BATCHES_IN_FLIGHT, STREAM_ITEM_BYTES_MAX, STREAM_RETRY_DELAY},
-    streams::queue::{EnqueueError, PendingReceipt, StreamQueue},
+    streams::{
+        queue::{EnqueueError, PendingReceipt, StreamQueue},
+        transport::StreamTransport,
+    },
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use parking_lot::RwLock;
 use prost::Message as _;
-use rollcall_proto::{Kind, StreamAck};
+use rollcall_proto::StreamAck;
 use rollcall_types::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-
-/// The id of the ordered call queue that all stream batches use, so that the receiver handles them in order.
-const STREAM_LANE: u32 = u32::MAX;
 
 /// Provides the items that a peer must receive first whenever a stream starts or restarts.
 pub trait StreamInitializer: Send + Sync + 'static {
@@ -33,7 +32,7 @@ pub trait StreamInitializer: Send + Sync + 'static {
 
 /// The streams of this node to its peers.
 pub struct OutgoingStreams {
-    mesh: Arc<Mesh>,
+    mesh: Arc<dyn StreamTransport>,
     initializer: Arc<dyn StreamInitializer>,
     peers: RwLock<BTreeMap<NodeId, PeerStream>>,
     tasks: TaskTracker,
@@ -54,7 +53,7 @@ enum StopReason {
 
 impl OutgoingStreams {
     #[must_use]
-    pub fn new(mesh: Arc<Mesh>, initializer: Arc<dyn StreamInitializer>) -> Self {
+    pub fn new(mesh: Arc<dyn StreamTransport>, initializer: Arc<dyn StreamInitializer>) -> Self {
         OutgoingStreams { mesh, initializer, peers: RwLock::default(), tasks: TaskTracker::new() }
     }
 
@@ -145,8 +144,13 @@ impl Drop for OutgoingStreams {
     }
 }
 
-async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamInitializer>, peer: NodeId, queue: Arc<StreamQueue>) {
-    let mut ways = mesh.next_hops_watch();
+async fn run(
+    mesh: Arc<dyn StreamTransport>,
+    opening: Arc<dyn StreamInitializer>,
+    peer: NodeId,
+    queue: Arc<StreamQueue>,
+) {
+    let mut ways = mesh.next_hops();
     let start_over = || queue.restart(rand::random(), opening.initial_items(peer));
     start_over();
     loop {
@@ -155,7 +159,7 @@ async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamInitializer>, peer: NodeId,
         };
         let changed = async { ways.wait_for(|ways| ways.get(&peer).copied() != way).await.is_ok() };
         let halt = tokio::select! {
-            halt = send(&mesh, peer, &queue) => halt,
+            halt = send(&*mesh, peer, &queue) => halt,
             // Calls in flight on the old route may never receive a response.
             exists = changed => if exists { StopReason::Retransmit } else { return },
         };
@@ -175,7 +179,7 @@ async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamInitializer>, peer: NodeId,
 }
 
 /// Sends batches until a retransmission or a restart is needed.
-async fn send(mesh: &Mesh, peer: NodeId, queue: &StreamQueue) -> StopReason {
+async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue) -> StopReason {
     let mut in_flight = FuturesOrdered::new();
     loop {
         while in_flight.len() < STREAM_BATCHES_IN_FLIGHT
@@ -183,8 +187,8 @@ async fn send(mesh: &Mesh, peer: NodeId, queue: &StreamQueue) -> StopReason {
             && let Some((batch, behind)) = queue.next_batch()
         {
             let payload = Bytes::from(batch.encode_to_vec());
-            match mesh.begin_call(peer, Kind::Stream as u32, 0, STREAM_LANE, payload, STREAM_ACK_TIMEOUT) {
-                Ok(answer) => in_flight.push_back(async move { (behind, answer.wait().await) }),
+            match mesh.send_batch(peer, payload, STREAM_ACK_TIMEOUT) {
+                Ok(answer) => in_flight.push_back(async move { (behind, answer.await) }),
                 Err(_) => return StopReason::Retransmit,
             }
         }
