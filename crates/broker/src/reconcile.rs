@@ -47,6 +47,8 @@ pub struct Reconciler {
     /// When each claim without a socket, or socket without a claim, was first seen. Such a mismatch is corrected only
     /// if it outlasts the grace period.
     first_seen: Mutex<MismatchTimes>,
+    /// The clients that had a CONNECT in progress during the last pass.
+    connecting: Mutex<BTreeSet<ClientId>>,
 }
 
 impl Reconciler {
@@ -60,37 +62,61 @@ impl Reconciler {
             sessions: sessions.clone(),
             events: events.clone(),
             first_seen: Mutex::default(),
+            connecting: Mutex::default(),
         })
     }
 
-    /// Returns the client id and epoch of every connection on this node.
+    /// Returns the clients that have a connection or a CONNECT in progress on this node, sorted.
     #[must_use]
-    pub fn connected_claims(&self) -> Vec<(ClientId, Epoch)> {
-        self.registry.connections().into_iter().map(|c| (c.client_id.clone(), c.epoch)).collect()
+    pub fn client_ids(&self) -> Vec<ClientId> {
+        let mut client_ids = self.registry.active_client_ids();
+        // The order keeps the simulation deterministic.
+        client_ids.sort_unstable();
+        client_ids
     }
 
-    /// Compares this node's sockets with `claims`, which the caller has read for the serving incarnation from the local
-    /// replicas or the partition leaders. Also ends expired sessions and notifies subscribers that missed events. Call
-    /// it about once per second.
-    pub fn reconcile(&self, claims: impl IntoIterator<Item = (ClientId, Epoch)>) -> ReconcileReport {
+    /// Returns the epoch of the client's connection on this node.
+    #[must_use]
+    pub fn epoch_of(&self, client_id: &ClientId) -> Option<Epoch> {
+        self.registry.slot_status(client_id).0
+    }
+
+    /// Returns the clients that the next pass must check again, because the last one found a mismatch or a CONNECT in
+    /// progress.
+    #[must_use]
+    pub fn unsettled(&self) -> BTreeSet<ClientId> {
+        let mut unsettled = self.connecting.lock().clone();
+        let seen = self.first_seen.lock();
+        unsettled.extend(seen.claims.keys().chain(seen.sockets.keys()).map(|(client_id, _)| client_id.clone()));
+        unsettled
+    }
+
+    /// Checks that the sockets of the `checked` clients are among `claims`, and that all `claims` have a socket. The
+    /// caller has read the claims for the serving incarnation. Also ends expired sessions and notifies subscribers that
+    /// missed events. Call it every few seconds.
+    pub fn reconcile(&self, checked: Vec<ClientId>, claims: Vec<(ClientId, Epoch)>) -> ReconcileReport {
         self.sessions.end_expired();
         self.events.notify_missed();
         let now = self.lease.now();
-        let mut claimed = BTreeSet::new();
-        let mut lone_claims = Vec::new();
-        for (client_id, epoch) in claims {
-            let (present, connecting) = self.registry.slot_status(&client_id);
-            if present != Some(epoch) && !connecting {
-                lone_claims.push((client_id.clone(), epoch));
+        let claims = BTreeSet::from_iter(claims);
+        let (mut lone_claims, mut lone_sockets, mut connecting) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (client_id, epoch) in &claims {
+            let (present, is_connecting) = self.registry.slot_status(client_id);
+            if is_connecting {
+                connecting.insert(client_id.clone());
+            } else if present != Some(*epoch) {
+                lone_claims.push((client_id.clone(), *epoch));
             }
-            claimed.insert((client_id, epoch));
         }
-        let lone_sockets: Vec<Arc<Connection>> = self
-            .registry
-            .connections()
-            .into_iter()
-            .filter(|connection| !claimed.contains(&(connection.client_id.clone(), connection.epoch)))
-            .collect();
+        for client_id in BTreeSet::from_iter(checked) {
+            // The claim of a CONNECT in progress may have ended within a gap in the feed.
+            if self.registry.slot_status(&client_id).1 {
+                connecting.insert(client_id.clone());
+            }
+            let socket = self.registry.connection_of(&client_id);
+            lone_sockets.extend(socket.filter(|socket| !claims.contains(&(client_id, socket.epoch))));
+        }
+        *self.connecting.lock() = connecting;
         let mismatched = lone_claims.len() + lone_sockets.len();
         #[allow(clippy::cast_precision_loss)] // far below 2^52
         self.metrics.mismatch.set(mismatched as f64);

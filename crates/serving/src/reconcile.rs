@@ -2,92 +2,208 @@
 //! client id is not claimed again for it. A claim of this incarnation that has no socket is released. Claims are read
 //! linearizably, so a lagging replica never disconnects a healthy client.
 //!
-//! With many clients, one comparison takes as long as hundreds of status queries. It therefore runs outside the async
-//! runtime's threads and locks each partition only briefly.
+//! The feeds and the releases normally keep both sides equal, so a round checks only a fixed number of sockets and
+//! records, and the mismatches of the previous round. It checks everything after a gap in a feed, after a release that
+//! could not be queued, and after a repair. Scans run outside the async runtime's threads and lock a partition briefly.
 
 use futures_util::future::join_all;
-use rollcall_broker::Broker;
+use rollcall_broker::{Broker, ReconcileReport, Reconciler};
 use rollcall_contracts::PresenceStore as _;
 use rollcall_raft::{Replication, run_blocking};
 use rollcall_types::{ClientId, Epoch, Owner, PartitionId};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::Notify;
 
 /// How many times per lease duration the node compares its sockets with its claims.
 const ROUNDS_PER_LEASE: u32 = 2;
 /// The maximum number of status queries in flight.
 const QUERY_CONCURRENCY: usize = 256;
-/// The number of records scanned per read lock. This bounds the delay for applying a new log entry.
+/// The number of records read per lock. This bounds the delay for applying a new log entry.
 const SCAN_BATCH: usize = 1_000;
 
-/// Compares this node's sockets with its claims and repairs differences. Runs periodically and whenever `asked` is
-/// notified, until the future is dropped.
+/// The work that one round may do, in addition to the mismatches of the previous round.
+#[derive(Clone, Copy)]
+struct Budget {
+    sockets: usize,
+    /// Sockets whose partition has no local replica. Each costs a status query to another node.
+    remote_sockets: usize,
+    /// Records of each local replica.
+    records: usize,
+}
+
+impl Budget {
+    const PERIODIC: Budget = Budget { sockets: 10_000, remote_sockets: 32, records: 10_000 };
+    const FULL: Budget = Budget { sockets: usize::MAX, remote_sockets: usize::MAX, records: usize::MAX };
+}
+
+/// Compares this node's sockets with its claims and repairs differences, until the future is dropped. Checks everything
+/// when `feed_gap` is notified.
 pub(crate) async fn run(
     replication: Arc<Replication>,
     broker: Arc<Broker>,
     owner: Owner,
     lease: Duration,
-    asked: Arc<Notify>,
+    feed_gap: Arc<Notify>,
 ) {
+    let reconciler = Arc::clone(&broker.reconciler);
+    let mut sweep = Sweep { replication, reconciler, owner, unchecked: Vec::new(), cursors: BTreeMap::new() };
+    let mut is_full = false;
     loop {
         tokio::select! {
             biased;
+            () = feed_gap.notified() => is_full = true,
             () = tokio::time::sleep(lease / ROUNDS_PER_LEASE) => {}
-            () = asked.notified() => {}
         }
-        let asked_about = Arc::clone(&broker.reconciler);
-        let Ok(held) = run_blocking(move || asked_about.connected_claims()).await else { continue };
-        let Some(claims) = claims(&replication, owner, &held).await else { continue };
-        let compared = Arc::clone(&broker.reconciler);
-        if let Ok(found) = run_blocking(move || compared.reconcile(claims)).await
-            && found.mismatched > 0
-        {
+        is_full |= sweep.replication.presence().retry_releases();
+        if is_full {
+            sweep.unchecked.clear();
+            sweep.cursors.clear();
+        }
+        // A full round that fails is repeated.
+        let Some(found) = sweep.round(if is_full { Budget::FULL } else { Budget::PERIODIC }).await else { continue };
+        if found.mismatched > 0 {
             tracing::debug!(?found, "sockets and claims differ");
         }
+        is_full = found.released + found.closed > 0;
     }
 }
 
-/// Returns this incarnation's claims at a read point obtained after the call, or `None` if they cannot be read now.
-async fn claims(replication: &Replication, owner: Owner, held: &[(ClientId, Epoch)]) -> Option<Vec<(ClientId, Epoch)>> {
-    let groups = replication.groups();
-    let mut claims = Vec::with_capacity(held.len());
-    let hosted = groups.hosted_partitions();
-    let here: BTreeSet<PartitionId> =
-        hosted.keys().copied().filter(|partition| groups.readable_replica_of(*partition).is_some()).collect();
-    for (partition, hosted) in hosted.iter().filter(|(partition, _)| here.contains(partition)) {
-        if !replication.catch_up(*partition).await {
+/// A pass over all sockets and local records, spread over as many rounds as it needs.
+struct Sweep {
+    replication: Arc<Replication>,
+    reconciler: Arc<Reconciler>,
+    owner: Owner,
+    /// The clients that this pass has not reached yet.
+    unchecked: Vec<ClientId>,
+    /// The last record scanned in each partition.
+    cursors: BTreeMap<PartitionId, ClientId>,
+}
+
+impl Sweep {
+    /// Returns `None` if the claims cannot be read now.
+    async fn round(&mut self, budget: Budget) -> Option<ReconcileReport> {
+        if self.unchecked.is_empty() {
+            let reconciler = Arc::clone(&self.reconciler);
+            self.unchecked = run_blocking(move || reconciler.client_ids()).await.ok()?;
+        }
+        let groups = Arc::clone(self.replication.groups());
+        let partitions = (0..groups.topology().partitions).map(PartitionId);
+        let local: BTreeSet<PartitionId> = partitions.filter(|p| groups.readable_replica_of(*p).is_some()).collect();
+        let is_remote = |id: &ClientId| !local.contains(&groups.partition_of(id));
+        let mut checked = take_sample(&mut self.unchecked, budget, is_remote);
+        checked.extend(self.reconciler.unsettled());
+        let mut by_partition = BTreeMap::<PartitionId, Vec<ClientId>>::new();
+        for id in &checked {
+            by_partition.entry(groups.partition_of(id)).or_default().push(id.clone());
+        }
+        let mut claims = Vec::new();
+        for partition in local {
+            let clients = by_partition.remove(&partition).unwrap_or_default();
+            claims.extend(self.local_claims(partition, clients, budget.records).await?);
+        }
+        let remote: Vec<ClientId> = by_partition.into_values().flatten().collect();
+        claims.extend(self.remote_claims(&remote).await?);
+        let reconciler = Arc::clone(&self.reconciler);
+        run_blocking(move || reconciler.reconcile(checked, claims)).await.ok()
+    }
+
+    /// Returns this incarnation's claims among `clients` and the partition's next `records` records.
+    async fn local_claims(
+        &mut self,
+        partition: PartitionId,
+        clients: Vec<ClientId>,
+        records: usize,
+    ) -> Option<Vec<(ClientId, Epoch)>> {
+        let hosted = self.replication.groups().readable_replica_of(partition)?;
+        if !self.replication.catch_up(partition).await {
             return None;
         }
-        let hosted = Arc::clone(hosted);
-        let found = run_blocking(move || {
-            let mut found = Vec::new();
-            let mut after = None;
-            loop {
+        let (owner, mut after) = (self.owner, self.cursors.remove(&partition));
+        let scan = run_blocking(move || {
+            let mut claims = Vec::new();
+            for batch in clients.chunks(SCAN_BATCH) {
                 let applied = hosted.replica().read();
-                let (some, last) = applied.state.presence.claims_after(owner, after.as_ref(), SCAN_BATCH);
-                drop(applied);
-                found.extend(some);
-                if last.is_none() {
-                    return found;
-                }
-                after = last;
+                claims.extend(batch.iter().filter_map(|id| {
+                    let record = applied.state.presence.record(id.as_str())?;
+                    (record.owner() == owner && record.online()).then(|| (id.clone(), record.epoch()))
+                }));
             }
+            for _ in 0..records / SCAN_BATCH {
+                let (found, last) =
+                    hosted.replica().read().state.presence.claims_after(owner, after.as_ref(), SCAN_BATCH);
+                claims.extend(found);
+                after = last;
+                if after.is_none() {
+                    break;
+                }
+            }
+            (claims, after)
         });
-        claims.extend(found.await.ok()?);
+        let (claims, after) = scan.await.ok()?;
+        self.cursors.extend(after.map(|last| (partition, last)));
+        Some(claims)
     }
-    // For partitions without a usable local replica, send one status query per socket.
-    let name = groups.name_of(owner.node);
-    let mut elsewhere: Vec<_> = held.iter().filter(|(id, _)| !here.contains(&groups.partition_of(id))).collect();
-    // Sort to keep the simulation deterministic.
-    elsewhere.sort_unstable();
-    for some in elsewhere.chunks(QUERY_CONCURRENCY) {
-        let answers = join_all(some.iter().map(|(id, _)| replication.presence().status(id.clone()))).await;
-        for ((client_id, epoch), answer) in some.iter().zip(answers) {
-            let answer = answer.ok()?;
-            if answer.online && answer.epoch == Some(*epoch) && answer.node == name {
-                claims.push((client_id.clone(), *epoch));
+
+    /// Sends a status query for each client that has a socket, and returns the claims that match their socket.
+    async fn remote_claims(&self, clients: &[ClientId]) -> Option<Vec<(ClientId, Epoch)>> {
+        let name = self.replication.groups().name_of(self.owner.node);
+        let mut claims = Vec::new();
+        for batch in clients.chunks(QUERY_CONCURRENCY) {
+            let held: Vec<_> =
+                batch.iter().filter_map(|id| Some((id.clone(), self.reconciler.epoch_of(id)?))).collect();
+            let statuses = join_all(held.iter().map(|(id, _)| self.replication.presence().status(id.clone()))).await;
+            for ((client_id, epoch), status) in held.into_iter().zip(statuses) {
+                let status = status.ok()?;
+                if status.online && status.epoch == Some(epoch) && status.node == name {
+                    claims.push((client_id, epoch));
+                }
             }
         }
+        Some(claims)
     }
-    Some(claims)
+}
+
+/// Removes and returns as many clients as the budget allows.
+fn take_sample(unchecked: &mut Vec<ClientId>, budget: Budget, is_remote: impl Fn(&ClientId) -> bool) -> Vec<ClientId> {
+    let (mut sample, mut remote) = (Vec::new(), 0);
+    while sample.len() < budget.sockets
+        && remote < budget.remote_sockets
+        && let Some(client_id) = unchecked.pop()
+    {
+        remote += usize::from(is_remote(&client_id));
+        sample.push(client_id);
+    }
+    sample
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn clients(count: usize) -> Vec<ClientId> {
+        (0..count).map(|n| ClientId::new(&n.to_string()).unwrap()).collect()
+    }
+
+    #[test]
+    fn periodic_rounds_send_a_fixed_number_of_queries_and_reach_every_client() {
+        let is_remote = |id: &ClientId| !id.as_str().ends_with('0');
+        let (mut unchecked, mut reached) = (clients(1_000), BTreeSet::new());
+        while !unchecked.is_empty() {
+            let sample = take_sample(&mut unchecked, Budget::PERIODIC, is_remote);
+            assert!(sample.iter().filter(|id| is_remote(id)).count() <= Budget::PERIODIC.remote_sockets);
+            reached.extend(sample);
+        }
+        assert_eq!(reached.len(), 1_000);
+    }
+
+    #[test]
+    fn only_a_full_round_checks_all_sockets_of_a_busy_node() {
+        let count = Budget::PERIODIC.sockets + 1;
+        assert_eq!(take_sample(&mut clients(count), Budget::PERIODIC, |_| false).len(), count - 1);
+        assert_eq!(take_sample(&mut clients(count), Budget::FULL, |_| true).len(), count);
+    }
 }

@@ -224,6 +224,16 @@ impl Registry {
         self.shard(client_id).lock().get(client_id).and_then(|slot| slot.connection.clone())
     }
 
+    /// Returns the client ids that have a connection or a CONNECT in progress.
+    pub(crate) fn active_client_ids(&self) -> Vec<ClientId> {
+        let is_active = |slot: &Slot| slot.connection.is_some() || slot.connect_queue.is_some();
+        let mut all = Vec::with_capacity(self.online_count());
+        for shard in &self.shards {
+            all.extend(shard.lock().iter().filter(|(_, slot)| is_active(slot)).map(|(id, _)| id.clone()));
+        }
+        all
+    }
+
     /// Returns a snapshot of all registered connections.
     pub(crate) fn connections(&self) -> Vec<Arc<Connection>> {
         let mut all = Vec::with_capacity(self.online_count());

@@ -16,6 +16,7 @@ use crate::{
 };
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use rollcall_contracts::{
     ClaimEndReason, ClaimError, ClaimGranted, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture, StatusError,
     StatusReceiver, trace,
@@ -23,11 +24,15 @@ use rollcall_contracts::{
 use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim, WILL_OWNER_FORMAT_VERSION};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, Owner, PartitionId};
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// The maximum number of releases that wait for capacity in their queue.
+const DEFERRED_RELEASES_MAX: usize = 1 << 20;
 
 /// Implements [`PresenceStore`] on top of the Raft groups.
 pub struct PresenceClient {
@@ -41,6 +46,7 @@ pub struct PresenceClient {
 struct ServingTerm {
     queues: Vec<mpsc::Sender<QueuedOperation>>,
     outstanding: Arc<OutstandingOperations>,
+    deferred_releases: Mutex<BTreeMap<(ClientId, Epoch), DisconnectReason>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -71,7 +77,8 @@ impl PresenceClient {
             })
             .collect();
         tasks.close();
-        self.serving.store(Some(Arc::new(ServingTerm { queues, outstanding, stop, tasks })));
+        let deferred_releases = Mutex::default();
+        self.serving.store(Some(Arc::new(ServingTerm { queues, outstanding, deferred_releases, stop, tasks })));
     }
 
     /// Stops the incarnation's queues; all queued operations fail. The fence ends the incarnation's claims.
@@ -79,6 +86,28 @@ impl PresenceClient {
         if let Some(serving) = self.serving.swap(None) {
             serving.stop.cancel();
             serving.tasks.wait().await;
+        }
+    }
+
+    /// Submits the releases again that found their queue full. Returns true if there were any.
+    pub fn retry_releases(&self) -> bool {
+        let Some(serving) = self.serving.load_full() else { return false };
+        let deferred = std::mem::take(&mut *serving.deferred_releases.lock());
+        let had_any = !deferred.is_empty();
+        for ((client_id, epoch), reason) in deferred {
+            drop(self.release(client_id, epoch, reason));
+        }
+        had_any
+    }
+
+    fn defer_release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) {
+        let Some(serving) = self.serving.load_full() else { return };
+        let mut deferred = serving.deferred_releases.lock();
+        if deferred.is_empty() {
+            tracing::warn!("cannot queue the release of a claim because the queue is full; will retry");
+        }
+        if deferred.len() < DEFERRED_RELEASES_MAX {
+            deferred.entry((client_id, epoch)).or_insert(reason);
         }
     }
 
@@ -158,11 +187,9 @@ impl PresenceStore for PresenceClient {
     fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture {
         let queued = |reply| QueuedOperation::Release { client_id: client_id.clone(), epoch, reason, reply };
         self.submit(&client_id, queued).unwrap_or_else(|error| {
-            // The release could not be queued. If the incarnation has ended, fencing it ends the claim. Otherwise the
-            // claim remains until the periodic comparison of sockets and claims finds that it has no socket and
-            // releases it.
+            // If the incarnation has ended, fencing it ends the claim.
             if error != ClaimError::NotServing {
-                tracing::warn!(%error, "cannot queue the release of a claim");
+                self.defer_release(client_id.clone(), epoch, reason);
             }
             Box::pin(std::future::ready(Err(error)))
         })

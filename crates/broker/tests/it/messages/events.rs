@@ -224,7 +224,7 @@ async fn a_subscriber_that_missed_events_gets_a_gap_notice_once_its_queue_has_sp
         tell(&world, "car", number);
         assert_eq!(payloads(&quick).len(), 1);
     }
-    let look = || world.broker.reconciler.reconcile(world.broker.reconciler.connected_claims());
+    let look = || world.broker.reconciler.reconcile(Vec::new(), Vec::new());
     look();
     assert_eq!(topics(slow.connection()), vec![CONNECTED; 10], "there was no room for the notice, either");
     look();
