@@ -463,6 +463,7 @@ pub enum Kind {
     /// A batch of retained messages, sent to the leader of a partition group. Encoding: versioned postcard.
     RetainedPropose = 20,
     /// Reads retained messages by topic filter and cursor from a replica of the partition. Encoding: versioned postcard.
+    /// With group 0, finds which of several partitions have a match for each of several filters.
     RetainedRead = 21,
     /// A message for a single client, sent to the node that owns the client's claim. Encoding: versioned postcard.
     PointToPoint = 22,

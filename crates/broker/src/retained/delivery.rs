@@ -9,7 +9,7 @@ use crate::{
     conditions::if_complete,
     connection::Connection,
     metrics::DropReason,
-    retained::Retained,
+    retained::{Retained, candidates::Candidates},
 };
 use rollcall_contracts::{MessageFields, RetainedPage, RetainedPosition};
 use rollcall_routing::ConditionCheck as _;
@@ -68,6 +68,7 @@ pub(crate) struct RetainedRequest {
     subscription_id: Option<NonZeroU32>,
     /// The position at which the next page starts.
     pub(super) next: RetainedPosition,
+    candidates: Candidates,
     created_at: Instant,
     /// When this request started to wait for a retained message that may also reach the subscriber through normal
     /// routing.
@@ -201,7 +202,7 @@ impl Retained {
         (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
     }
 
-    async fn serve_page(self: Arc<Self>, request: Box<RetainedRequest>) -> PageOutcome {
+    async fn serve_page(self: Arc<Self>, mut request: Box<RetainedRequest>) -> PageOutcome {
         let Some(store) = self.store.as_ref() else { return PageOutcome::Finished(request) };
         let session = request.connection.session.clone();
         if self.is_cancelled(&request) {
@@ -212,6 +213,11 @@ impl Retained {
             return self.retry_or_abandon(request);
         }
         session.begin_retained_read();
+        let RetainedRequest { candidates, filter, next, .. } = &mut *request;
+        if !candidates.seek(&**store, filter, next).await {
+            session.end_retained_read();
+            return PageOutcome::Finished(request);
+        }
         let after = match timeout(PAGE_READ_TIMEOUT, store.matching(&request.filter, request.next.clone())).await {
             Ok(Ok(page)) => self.queue_page(page, request).await,
             Ok(Err(error)) => {
@@ -349,6 +355,8 @@ impl Retained {
         while self.is_suspended(&request) {
             sleep(RETRY_DELAY_MAX).await;
         }
+        // Messages that were stored during the suspension were not routed to the subscriber.
+        request.candidates = Candidates::NotProbed;
         request.record_progress();
         request
     }
@@ -394,6 +402,7 @@ impl RetainedRequest {
             qos,
             subscription_id,
             next,
+            candidates: Candidates::NotProbed,
             created_at: Instant::now(),
             awaiting_live_since: None,
             last_progress_at: Instant::now(),

@@ -3,6 +3,7 @@
 //! A new subscription puts a request into a bounded queue, which `retained/delivery.rs` serves. The session's live
 //! messages are held back briefly, so that the retained ones arrive first (`client_session/held_back.rs`).
 
+mod candidates;
 pub(crate) mod delivery;
 pub(crate) mod inbox_copy;
 

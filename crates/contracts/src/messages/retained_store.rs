@@ -26,6 +26,12 @@ pub trait RetainedStore: Send + Sync + 'static {
     /// the changes in its partition count.
     async fn flush(&self, topic: Option<&str>);
 
+    /// Returns the partitions that may have a message for a valid filter, in order. The others had none at a read point
+    /// after this call. With `None`, the caller must read them all. The wait is bounded.
+    async fn candidate_partitions(&self, _filter: &str) -> Option<Vec<PartitionId>> {
+        None
+    }
+
     /// Returns the next page of retained messages that match a valid filter, reading one partition after another. The
     /// read of each partition is linearizable, or the call fails.
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError>;

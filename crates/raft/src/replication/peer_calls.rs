@@ -65,11 +65,7 @@ impl Replication {
                     let batch = payload::decode(&request.command).map_err(|e| e.to_string())?;
                     encode_response(&encode_retained_reply(hosted.proposer.propose_retained(batch).await))
                 }
-                Kind::RetainedRead => {
-                    let partition =
-                        GroupId(call.group).as_partition().ok_or("the cluster group has no retained messages")?;
-                    self.retained.handle_peer_request(partition, &call.payload).await
-                }
+                Kind::RetainedRead => self.retained.handle_peer_request(GroupId(call.group), &call.payload).await,
                 Kind::IdentityPropose | Kind::IdentityRead => {
                     self.identities.handle_peer_request(kind, call.group, &call.payload).await
                 }

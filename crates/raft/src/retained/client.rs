@@ -4,9 +4,11 @@
 use crate::{
     config::OPERATION_BYTES_MAX,
     groups::Groups,
+    payload::SCALE_OUT_FORMAT_VERSION,
     reads::reader::Reader,
     retained::{
         pending::PendingChanges,
+        probe::{ProbeQueue, Prober},
         queue::{QueuedRetained, RetainedQueue},
         reads::RetainedReader,
     },
@@ -18,29 +20,35 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use rollcall_contracts::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
 use rollcall_retained::{RetainedOperation, RetainedOutcome, VERSIONS_FORMAT};
-use rollcall_types::{Message, Owner, PartitionId, RetainedVersion, partition_of};
+use rollcall_types::{GroupId, Message, Owner, PartitionId, RetainedVersion, partition_of};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// How long a subscription waits for a probe before it reads every partition instead.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Implements [`RetainedStore`] on top of the Raft groups.
 pub struct RetainedClient {
     groups: Arc<Groups>,
     reader: RetainedReader,
+    prober: Prober,
     serving: ArcSwapOption<ServingTerm>,
 }
 
 /// The queues of the incarnation that currently serves clients.
 struct ServingTerm {
     queues: Vec<(mpsc::Sender<QueuedRetained>, Arc<PendingChanges>)>,
+    probes: ProbeQueue,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl RetainedClient {
     pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>) -> Self {
+        let prober = Prober { groups: Arc::clone(&groups), reader: Arc::clone(&reader) };
         let reads = RetainedReader { groups: Arc::clone(&groups), reader };
-        RetainedClient { groups, reader: reads, serving: ArcSwapOption::empty() }
+        RetainedClient { groups, reader: reads, prober, serving: ArcSwapOption::empty() }
     }
 
     /// Starts the queues for a new incarnation.
@@ -56,8 +64,10 @@ impl RetainedClient {
                 (sender, Arc::default())
             })
             .collect();
+        let (probes, run) = self.prober.clone().open();
+        tasks.spawn(stop.clone().run_until_cancelled_owned(run));
         tasks.close();
-        self.serving.store(Some(Arc::new(ServingTerm { queues, stop, tasks })));
+        self.serving.store(Some(Arc::new(ServingTerm { queues, probes, stop, tasks })));
     }
 
     /// Stops the incarnation's queues. Queued changes fail, and changes in flight have an unknown outcome.
@@ -129,9 +139,12 @@ impl RetainedClient {
         partition_of(topic, self.groups.topology().partitions)
     }
 
-    /// Handles a query from a peer that has no replica of the partition.
-    pub(crate) async fn handle_peer_request(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
-        self.reader.handle_peer_request(partition, request).await
+    /// Handles a query from a peer that has no replica: a page of one partition, or else a probe of several.
+    pub(crate) async fn handle_peer_request(&self, group: GroupId, request: &[u8]) -> Result<Bytes, String> {
+        match group.as_partition() {
+            Some(partition) => self.reader.handle_peer_request(partition, request).await,
+            None => self.prober.handle_peer_request(request).await,
+        }
     }
 }
 
@@ -163,6 +176,23 @@ impl RetainedStore for RetainedClient {
         let partitions = all.filter(|partition| only.is_none_or(|only| only == *partition));
         // One after another, each wait would also include the changes submitted during the previous ones.
         join_all(partitions.map(|partition| self.wait_for_earlier_changes(partition))).await;
+    }
+
+    async fn candidate_partitions(&self, filter: &str) -> Option<Vec<PartitionId>> {
+        let is_remote = |p| self.groups.readable_replica_of(PartitionId(p)).is_none();
+        // Earlier releases reject probes, and a node with all replicas sends its filters nowhere.
+        if !filter.contains(['+', '#'])
+            || !self.groups.can_write_format(SCALE_OUT_FORMAT_VERSION)
+            || !(0..self.groups.topology().partitions).any(is_remote)
+        {
+            return None;
+        }
+        let serving = self.serving.load_full()?;
+        let probe = async {
+            self.flush(None).await;
+            serving.probes.probe(filter).await
+        };
+        tokio::time::timeout(PROBE_TIMEOUT, probe).await.ok()?
     }
 
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {

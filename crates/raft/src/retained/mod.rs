@@ -2,5 +2,6 @@
 
 pub(crate) mod client;
 pub(crate) mod pending;
+mod probe;
 pub(crate) mod queue;
 pub(crate) mod reads;

@@ -29,6 +29,7 @@ pub(crate) struct FakeRetained {
     pub(crate) late: Mutex<Option<oneshot::Receiver<()>>>,
     /// Says of all messages that they were kept just now.
     pub(crate) just_kept: AtomicBool,
+    pub(crate) candidates: Mutex<Option<Vec<PartitionId>>>,
     /// Pages that were answered.
     pub(crate) pages: watch::Sender<usize>,
 }
@@ -57,6 +58,10 @@ impl RetainedStore for FakeRetained {
                 Ok(())
             }
         }
+    }
+
+    async fn candidate_partitions(&self, _: &str) -> Option<Vec<PartitionId>> {
+        self.candidates.lock().unwrap().clone()
     }
 
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {

@@ -7,7 +7,7 @@ use crate::{
 use rollcall_broker::{BrokerConfig, Extensions, PublishProgress};
 use rollcall_contracts::{ClaimEndListener, ClaimEndReason, DeliveryTarget, RetainError};
 use rollcall_session::{Delivery, PublishOutcome};
-use rollcall_types::{Message, QoS};
+use rollcall_types::{Message, PartitionId, QoS};
 use std::{
     num::NonZeroU32,
     sync::{Arc, atomic::Ordering},
@@ -70,6 +70,21 @@ async fn retained_messages_carry_the_retain_flag_and_subscription_identifier() {
     let got = arrived(a.connection(), 3).await;
     assert_eq!(got.iter().map(|d| d.message.topic.as_str()).collect::<Vec<_>>(), ["a/1", "a/2", "a/3"]);
     assert!(got.iter().all(|d| d.retain && d.subscription_ids == [NonZeroU32::new(7).unwrap()]), "{got:?}");
+}
+
+#[tokio::test]
+async fn a_subscription_reads_only_the_partitions_that_may_have_a_match() {
+    let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
+    for topic in ["b", "c", "a/1", "a/2", "d", "e", "f", "a/3", "g"] {
+        store.kept.lock().unwrap().push(retained(topic, QoS::AtMostOnce));
+    }
+    *store.candidates.lock().unwrap() = Some(vec![PartitionId(1), PartitionId(3)]);
+    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    world.subscribe_for_retained(&a, None, "a/#");
+    world.publish(b.connection(), &message("a/live"));
+    let got = arrived(a.connection(), 4).await;
+    assert_eq!(flagged(&got), [("a/1", true), ("a/2", true), ("a/3", true), ("a/live", false)]);
+    assert_eq!(*store.pages.borrow(), 2);
 }
 
 #[tokio::test]
