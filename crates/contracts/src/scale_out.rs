@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Debug, Default)]
 pub struct ScaleOut {
     filtered_feeds: AtomicBool,
+    has_filtered_feeds: AtomicBool,
     pattern_routes: AtomicBool,
 }
 
@@ -18,12 +19,19 @@ impl ScaleOut {
         self.filtered_feeds.load(Ordering::Acquire)
     }
 
+    /// Returns true if filtered feeds are on or have been, so that this process may have skipped feed entries.
+    #[must_use]
+    pub fn has_filtered_feeds(&self) -> bool {
+        self.has_filtered_feeds.load(Ordering::Acquire)
+    }
+
     #[must_use]
     pub fn pattern_routes(&self) -> bool {
         self.pattern_routes.load(Ordering::Acquire)
     }
 
     pub fn set_filtered_feeds(&self, active: bool) {
+        self.has_filtered_feeds.fetch_or(active, Ordering::AcqRel);
         self.filtered_feeds.store(active, Ordering::Release);
     }
 

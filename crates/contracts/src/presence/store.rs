@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim};
-use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, NodeName, PartitionId};
+use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeName, PartitionId};
 use std::{pin::Pin, sync::Arc, time::Instant};
 
 /// Commits claims and releases, and runs linearizable status queries, from any node.
@@ -57,6 +57,13 @@ pub trait PresenceStore: Send + Sync + 'static {
     fn local_claim_info(&self, _client_id: &ClientId, _epoch: Epoch) -> Option<LocalClaimInfo> {
         None
     }
+
+    /// Makes this node read the feed past a committed position now. A filtered feed otherwise reports its progress
+    /// only once a second. Never blocks.
+    fn request_feed(&self, _partition: PartitionId, _through: FeedPosition) {}
+
+    /// Makes this node read all feeds unfiltered for a short time, starting now. Never blocks.
+    fn request_unfiltered_feeds(&self) {}
 
     /// Returns the client's linearizable status within `status_deadline_ms`, or an error.
     async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError>;

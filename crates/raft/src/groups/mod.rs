@@ -5,6 +5,7 @@ pub(crate) mod confirmed_claim_ends;
 pub(crate) mod disk_watch;
 mod divergence;
 mod erased_votes;
+pub(crate) mod feed_demand;
 pub(crate) mod group;
 pub(crate) mod heartbeats;
 pub(crate) mod hosted;
@@ -27,6 +28,7 @@ use crate::{
         clocks::Clocks,
         confirmed_claim_ends::ConfirmedClaimEnds,
         disk_watch::WriteFault,
+        feed_demand::FeedDemands,
         group::{Group, GroupError, GroupHandle},
         hosted::{HostedInboxes, HostedPartition},
         live_nodes::NodeLiveness,
@@ -79,6 +81,7 @@ pub struct Groups {
     /// The format version that the cluster has adopted, cached from the cluster state.
     adopted_format: AtomicU8,
     scale_out: Arc<ScaleOut>,
+    pub(crate) feed_demands: FeedDemands,
     topology: ArcSwap<Topology>,
     leader_hints: BTreeMap<GroupId, AtomicU64>,
     round_robin_index: AtomicUsize,
@@ -133,6 +136,7 @@ impl Groups {
             inboxes_bootstrapped,
             adopted_format,
             scale_out: Arc::default(),
+            feed_demands: FeedDemands::new(topology.partitions),
             topology: ArcSwap::from_pointee(topology),
             leader_hints,
             round_robin_index: AtomicUsize::new(0),
@@ -204,7 +208,11 @@ impl Groups {
         let state = &self.cluster.replica.read().state;
         let applies = is_adopted
             && state.settings().is_some_and(|settings| state.members().len() > usize::from(settings.replicas));
-        self.scale_out.set_filtered_feeds(applies && self.config.filtered_feeds);
+        let filters = applies && self.config.filtered_feeds;
+        if filters != self.scale_out.filtered_feeds() {
+            self.scale_out.set_filtered_feeds(filters);
+            self.feed_demands.notify();
+        }
         self.scale_out.set_pattern_routes(applies && self.config.pattern_routes);
     }
 
@@ -308,6 +316,7 @@ impl Groups {
             next.insert(partition, Arc::clone(hosted));
             next
         });
+        self.feed_demands.notify();
     }
 
     /// Unregisters a partition replica and returns it.
@@ -317,6 +326,7 @@ impl Groups {
             next.remove(&partition);
             next
         });
+        self.feed_demands.notify();
         before.get(&partition).cloned()
     }
 

@@ -22,7 +22,7 @@ use rollcall_contracts::{
     StatusReceiver, trace,
 };
 use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim, WILL_OWNER_FORMAT_VERSION};
-use rollcall_types::{ClientId, DisconnectReason, Epoch, Owner, PartitionId};
+use rollcall_types::{ClientId, DisconnectReason, Epoch, FeedPosition, Owner, PartitionId};
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -248,6 +248,14 @@ impl PresenceStore for PresenceClient {
 
     fn stores_will_owners(&self) -> bool {
         self.groups.can_write_format(WILL_OWNER_FORMAT_VERSION)
+    }
+
+    fn request_feed(&self, partition: PartitionId, through: FeedPosition) {
+        self.groups.feed_demands.request_index(partition, through.index);
+    }
+
+    fn request_unfiltered_feeds(&self) {
+        drop(self.groups.feed_demands.all_unfiltered());
     }
 
     fn local_claim_info(&self, client_id: &ClientId, epoch: Epoch) -> Option<LocalClaimInfo> {
