@@ -74,6 +74,9 @@ pub enum Operation {
     /// Like [`Operation::GuardedClaim`], but the outcome also identifies the connection's session. Since format version
     /// 6.
     SessionClaim(Box<ClaimDetails>),
+    /// Like [`Operation::SessionClaim`] if `with_session` is set, and like [`Operation::GuardedClaim`] otherwise. The
+    /// outcome also has the client's [`crate::ClaimHistory`]. Since format version 8.
+    ClaimWithHistory { details: Box<ClaimDetails>, with_session: bool },
 }
 
 impl Operation {
@@ -85,6 +88,7 @@ impl Operation {
             Operation::ChangeKeepAlive { .. } => 2,
             Operation::GuardedClaim(_) | Operation::ChangeSessionExpiry { .. } => 3,
             Operation::SessionClaim(_) => 6,
+            Operation::ClaimWithHistory { .. } => 8,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! This index is rebuilt from the feed and is not persisted.
 
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Owner};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// How long a revoked claim is remembered. This is longer than any lease, so by then the old owner has either learned
@@ -12,7 +13,7 @@ pub(crate) const RETENTION_MS: u64 = 30_000;
 
 /// The most recently revoked claim of one incarnation on one client id. It also stands for that incarnation's earlier
 /// claims on the id.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RevokedClaim {
     pub epoch: Epoch,
     pub owner: Owner,
@@ -40,6 +41,15 @@ impl PartialEq for RevokedClaims {
 impl Eq for RevokedClaims {}
 
 impl RevokedClaims {
+    /// Returns the client's claims that were still within their retention at the given time, oldest first.
+    pub(crate) fn recent_at(&self, client_id: &ClientId, time: ClusterTime) -> Vec<RevokedClaim> {
+        let all = self.claims.get(client_id).into_iter().flatten();
+        let mut recent: Vec<_> =
+            all.filter(|(at, _)| time.since(*at) <= RETENTION_MS).map(|(_, claim)| *claim).collect();
+        recent.sort_unstable_by_key(|claim| claim.epoch);
+        recent
+    }
+
     pub(crate) fn record(
         &mut self,
         at: ClusterTime,

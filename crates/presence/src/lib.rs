@@ -14,6 +14,7 @@ mod connection_facts;
 mod displaced;
 mod expiry_scan;
 mod feed;
+mod history;
 pub mod invariants;
 mod last_transitions;
 mod outcome;
@@ -34,6 +35,7 @@ pub use command::{Batch, ClaimDetails, MaintenanceStep, Operation, PartitionComm
 pub use connection_facts::{ConnectionDetails, UnpackedConnectionDetails};
 pub use displaced::RevokedClaim;
 pub use feed::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, Feed, FeedEntry, FeedGap, Transition};
+pub use history::{ClaimHistory, PreviousWill, RECENT_WILL_MS};
 pub use last_transitions::{ClientSelection, LAST_TRANSITIONS_MAX, LastTransitions};
 pub use outcome::{Outcome, Refusal, ReplacedClaim, Status};
 pub use page::{ClientFilter, ClientPage, ClientPageLimits, ClientSummary, PageCursor};

@@ -1,5 +1,6 @@
 //! The results of operations and status queries.
 
+use crate::ClaimHistory;
 use rollcall_types::{Epoch, NodeId, OperationNumber, Owner};
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,15 @@ pub enum Outcome {
         /// The epoch at which the connection's session began; see [`crate::Record::session`].
         session: Epoch,
     },
+    /// A [`crate::Operation::ClaimWithHistory`] succeeded. Since format version 8.
+    ClaimedWithHistory {
+        epoch: Epoch,
+        /// The online claim that this claim replaced, if any.
+        displaced: Option<ReplacedClaim>,
+        /// The epoch at which the connection's session began, if the claim requested it.
+        session: Option<Epoch>,
+        history: Box<ClaimHistory>,
+    },
 }
 
 impl Outcome {
@@ -42,6 +52,7 @@ impl Outcome {
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
+            Outcome::ClaimedWithHistory { .. } => 8,
             Outcome::SessionClaimed { .. } => 6,
             Outcome::Changed => 2,
             _ => 1,

@@ -5,7 +5,8 @@
 
 use crate::{
     Batch, MaintenanceStep, Outcome, PartitionCommand, PartitionLimits, Record, Refusal, displaced::RevokedClaims,
-    expiry_scan::ExpiryScan, record::Presence, records::Records, timeline::Timeline, will_schedule::WillSchedule,
+    expiry_scan::ExpiryScan, history::WillIndex, record::Presence, records::Records, timeline::Timeline,
+    will_schedule::WillSchedule,
 };
 use rollcall_types::{Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ pub struct PartitionState {
     pub(crate) forgetting: ExpiryScan,
     #[serde(skip)]
     pub(crate) ended_by_others: RevokedClaims,
+    #[serde(skip)]
+    pub(crate) due_wills: WillIndex,
     /// The mapping from cluster time to wall-clock time. Unless it is empty, snapshots store it in a separate section
     /// after the other fields.
     #[serde(skip)]
@@ -50,6 +53,7 @@ impl PartitionState {
             wills: WillSchedule::default(),
             forgetting: ExpiryScan::default(),
             ended_by_others: RevokedClaims::default(),
+            due_wills: WillIndex::default(),
             real_time: RealTime::default(),
         }
     }

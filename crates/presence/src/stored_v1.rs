@@ -9,6 +9,7 @@ use crate::{
     displaced::RevokedClaims,
     expiry_scan::ExpiryScan,
     feed::{FEED_AGE_MS_MAX_DEFAULT, Feed},
+    history::WillIndex,
     record::Presence,
     records::Records,
     timeline::Timeline,
@@ -149,6 +150,7 @@ impl From<PartitionStateV1> for PartitionState {
             wills,
             forgetting,
             ended_by_others,
+            due_wills: WillIndex::default(),
             real_time: RealTime::default(),
         }
     }

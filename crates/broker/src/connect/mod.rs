@@ -281,7 +281,7 @@ impl Connector {
             Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
         }
         let (turn, inbox) = match began {
-            Some(_) => self.attacher.attach(&session_request, &before, (granted, incarnation), turn).await?,
+            Some(_) => self.attacher.attach(&session_request, &before, (granted.clone(), incarnation), turn).await?,
             None => (turn, None),
         };
         let (turn, resumable) = match (&inbox, began) {

@@ -1,7 +1,7 @@
 //! The interface of the replicated presence store for the broker and the HTTP gateway.
 
 use async_trait::async_trait;
-use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim};
+use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, ReplacedClaim};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeName, PartitionId};
 use std::{pin::Pin, sync::Arc, time::Instant};
 
@@ -99,7 +99,7 @@ pub trait StatusReceiver: Send + Sync + 'static {
 }
 
 /// A committed claim.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClaimGranted {
     pub epoch: Epoch,
     /// The online claim that this claim replaced.
@@ -107,6 +107,8 @@ pub struct ClaimGranted {
     /// The epoch at which the session started; 0 for a session that predates the inbox groups or was restored from a
     /// backup. `None` until the inbox groups are bootstrapped.
     pub session: Option<Epoch>,
+    /// `None` if the node used neither filtered feeds nor pattern routes when it proposed the claim.
+    pub history: Option<Arc<ClaimHistory>>,
 }
 
 /// The details of a claim that are available without contacting another node.

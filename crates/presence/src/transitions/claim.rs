@@ -4,8 +4,8 @@
 //! `state.rs` checks the sequence numbers, and `disconnect.rs` applies the effects of a disconnect.
 
 use crate::{
-    ClaimDetails, ConnectionDetails, Operation, Outcome, PartitionState, Record, Refusal, ReplacedClaim, Transition,
-    record::takeover_reason, transitions::disconnect::Successor,
+    ClaimDetails, ClaimHistory, ConnectionDetails, Operation, Outcome, PartitionState, Record, Refusal, ReplacedClaim,
+    Transition, record::takeover_reason, transitions::disconnect::Successor,
 };
 use rollcall_types::{ClientId, DisconnectReason, Epoch, OperationNumber, Owner};
 
@@ -22,6 +22,10 @@ enum ClaimKind {
 }
 
 impl ClaimKind {
+    fn guarded(with_session: bool) -> Self {
+        if with_session { ClaimKind::Session } else { ClaimKind::Guarded }
+    }
+
     fn outcome(self, record: &Record, displaced: Option<ReplacedClaim>) -> Outcome {
         let Record { epoch, session, .. } = *record;
         match self {
@@ -43,6 +47,11 @@ impl PartitionState {
             Operation::Claim(details) => self.claim(owner, number, *details, ClaimKind::Plain),
             Operation::GuardedClaim(details) => self.claim(owner, number, *details, ClaimKind::Guarded),
             Operation::SessionClaim(details) => self.claim(owner, number, *details, ClaimKind::Session),
+            Operation::ClaimWithHistory { details, with_session } => {
+                let client_id = details.client_id.clone();
+                let outcome = self.claim(owner, number, *details, ClaimKind::guarded(with_session));
+                self.add_history(&client_id, outcome)
+            }
             Operation::Release { client_id, epoch, reason } => {
                 // Only the owner may release a claim, because no other node can know that the connection ended.
                 self.end_claim_if(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
@@ -75,7 +84,7 @@ impl PartitionState {
     }
 
     /// Returns the outcome for an operation whose sequence number was already applied.
-    pub(crate) fn outcome_of_retry(&self, owner: Owner, number: OperationNumber, operation: &Operation) -> Outcome {
+    pub(crate) fn outcome_of_retry(&mut self, owner: Owner, number: OperationNumber, operation: &Operation) -> Outcome {
         let claimed = |details: &ClaimDetails, kind: ClaimKind| {
             let record = self.records.get(details.client_id.as_str());
             let held = record.and_then(|record| Some(kind.outcome(record, record.match_retried_claim(owner, number)?)));
@@ -85,6 +94,10 @@ impl PartitionState {
             Operation::Claim(details) => claimed(details, ClaimKind::Plain),
             Operation::GuardedClaim(details) => claimed(details, ClaimKind::Guarded),
             Operation::SessionClaim(details) => claimed(details, ClaimKind::Session),
+            Operation::ClaimWithHistory { details, with_session } => {
+                let outcome = claimed(details, ClaimKind::guarded(*with_session));
+                self.add_history(&details.client_id, outcome)
+            }
             Operation::Release { .. } | Operation::Kick { .. } => Outcome::NotCurrent,
             // A retried keep-alive change reports success if the claim is still active, because it was then also active
             // for the first attempt.
@@ -102,6 +115,25 @@ impl PartitionState {
                 }
             }
         }
+    }
+
+    /// Adds the client's history to the outcome of a successful claim. Ages count from the claim, so that a retry gets
+    /// the same history, less what has been fenced or evicted since.
+    fn add_history(&mut self, client_id: &ClientId, outcome: Outcome) -> Outcome {
+        let (epoch, displaced, session) = match outcome {
+            Outcome::Claimed { epoch, displaced } => (epoch, displaced, None),
+            Outcome::SessionClaimed { epoch, displaced, session } => (epoch, displaced, Some(session)),
+            other => return other,
+        };
+        let Some(record) = self.records.get(client_id.as_str()) else { return Outcome::ClaimedAndGone };
+        let (claimed_at, had_record) = (record.connected_at(), record.facts.prev_epoch().is_some());
+        let mut revoked = self.ended_by_others.recent_at(client_id, claimed_at);
+        revoked.retain(|claim| !self.is_fenced(claim.owner));
+        let (wills, unlisted_through) = self.due_wills.lookup(&self.timeline.feed, client_id, claimed_at);
+        // Otherwise every new client would wait for all nodes while a burst of connects overflows the feed.
+        let unlisted_through = unlisted_through.filter(|_| had_record);
+        let history = Box::new(ClaimHistory { revoked, wills, unlisted_through, watchers: Vec::new() });
+        Outcome::ClaimedWithHistory { epoch, displaced, session, history }
     }
 
     fn claim(&mut self, owner: Owner, number: OperationNumber, details: ClaimDetails, kind: ClaimKind) -> Outcome {

@@ -210,7 +210,7 @@ impl Moment {
                     Outcome::Refused(Refusal::Fenced) => self.state.is_fenced(*by),
                     Outcome::Refused(Refusal::Gap { expected }) => number == behind_gap && expected.0 == number - 1,
                     Outcome::NotCurrent => matches!(operation, Operation::Release { .. }),
-                    Outcome::Claimed { .. } | Outcome::SessionClaimed { .. } => {
+                    Outcome::Claimed { .. } | Outcome::SessionClaimed { .. } | Outcome::ClaimedWithHistory { .. } => {
                         is_true(&outcome, *by, &operation, &self.state, &state)
                             && self.holds_claim_numbered(*by, number, &operation)
                     }
@@ -280,9 +280,10 @@ fn is_true(
     after: &PartitionState,
 ) -> bool {
     let id = match operation {
-        Operation::Claim(claim) | Operation::GuardedClaim(claim) | Operation::SessionClaim(claim) => {
-            claim.client_id.as_str()
-        }
+        Operation::Claim(claim)
+        | Operation::GuardedClaim(claim)
+        | Operation::SessionClaim(claim)
+        | Operation::ClaimWithHistory { details: claim, .. } => claim.client_id.as_str(),
         Operation::Release { client_id, .. }
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }
@@ -295,6 +296,9 @@ fn is_true(
             let held = now.is_some_and(|r| r.online() && r.owner() == by && r.epoch() == *epoch);
             let retried = held_before == Some((by, *epoch));
             held && !after.is_fenced(by) && (retried || displaced.map(|old| (old.owner, old.epoch)) == held_before)
+        }
+        &Outcome::ClaimedWithHistory { epoch, displaced, .. } => {
+            is_true(&Outcome::Claimed { epoch, displaced }, by, operation, before, after)
         }
         // No session expires in this world, whatever becomes of its nodes.
         &Outcome::SessionClaimed { epoch, displaced, session } => {

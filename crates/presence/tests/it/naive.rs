@@ -116,9 +116,10 @@ impl Naive {
         }
         if number < expected {
             let details = match operation {
-                Operation::Claim(details) | Operation::GuardedClaim(details) | Operation::SessionClaim(details) => {
-                    details
-                }
+                Operation::Claim(details)
+                | Operation::GuardedClaim(details)
+                | Operation::SessionClaim(details)
+                | Operation::ClaimWithHistory { details, .. } => details,
                 Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
                     let last = self.last_claim(client_id.as_str()).filter(|claim| claim.epoch == epoch);
                     let stands = last.is_some_and(|claim| claim.details.session_expiry_s == session_expiry_s);
@@ -139,7 +140,9 @@ impl Naive {
         self.last_numbers.insert(owner, number);
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, None),
-            Operation::GuardedClaim(details) | Operation::SessionClaim(details) => {
+            Operation::GuardedClaim(details)
+            | Operation::SessionClaim(details)
+            | Operation::ClaimWithHistory { details, .. } => {
                 let left = self.last_claim(details.client_id.as_str()).is_some_and(|last| {
                     last.details.username != details.username && last.end.is_some() && self.has_session(last)
                 });

@@ -149,6 +149,7 @@ pub(crate) fn write_outcome(outcome: &Outcome) -> String {
         &Outcome::SessionClaimed { epoch, displaced, session } => {
             format!("{}, session {session}", write_outcome(&Outcome::Claimed { epoch, displaced }))
         }
+        &Outcome::ClaimedWithHistory { epoch, displaced, .. } => write_outcome(&Outcome::Claimed { epoch, displaced }),
         Outcome::ClaimedAndGone => "claimed and gone".to_owned(),
         Outcome::Ended { owner, epoch } => format!("ended epoch {epoch} of {}", write_owner(*owner)),
         Outcome::Changed => "changed".to_owned(),

@@ -248,6 +248,7 @@ fn kind(outcome: &Outcome) -> &'static str {
         Outcome::SessionClaimed { session: Epoch(0), .. } => "earlier session resumed",
         Outcome::SessionClaimed { epoch, session, .. } if epoch == session => "session begun",
         Outcome::SessionClaimed { .. } => "session resumed",
+        Outcome::ClaimedWithHistory { .. } => "claimed with history",
         Outcome::ClaimedAndGone => "gone",
         Outcome::Ended { .. } => "ended",
         Outcome::Changed => "changed",

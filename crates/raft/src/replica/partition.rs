@@ -3,7 +3,7 @@
 //!
 //! For compatibility, retained messages are encoded as an optional tail after the presence data. Bytes without the tail
 //! remain readable, and the tail is omitted while nothing is retained. Only data with identities uses format 7,
-//! and only data with versions of retained messages uses format 8.
+//! and only data with versions of retained messages or claim histories uses format 8.
 
 use crate::{
     payload::{
@@ -112,15 +112,16 @@ fn session_count_error() -> PayloadError {
 impl PartitionEntry {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, PayloadError> {
         let uses_versions = self.retained.uses_versions();
-        if uses_versions || self.identities.is_some() {
+        let of_presence = self.presence.format_version();
+        if uses_versions || self.identities.is_some() || of_presence >= IDENTITIES_FORMAT {
             return payload::encode_as(
-                if uses_versions { VERSIONS_FORMAT } else { IDENTITIES_FORMAT },
+                of_presence.max(if uses_versions { VERSIONS_FORMAT } else { IDENTITIES_FORMAT }),
                 &(&self.presence, &self.retained, &self.restore, &self.identities),
             );
         }
         let retained = !self.retained.batches.is_empty();
         let of_restore = if self.restore.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
-        let version = self.presence.format_version().max(of_restore);
+        let version = of_presence.max(of_restore);
         payload::encode_with_tails(version, &self.presence, (retained, &self.retained), self.restore.as_ref())
     }
 }
@@ -230,13 +231,14 @@ impl ReplicatedState for Partition {
     }
 
     fn encode_outcome(outcome: &PartitionOutcome) -> Result<Vec<u8>, PayloadError> {
-        if !outcome.identities.is_empty() {
+        let of_presence = version_of_outcomes(outcome.presence.iter().flatten());
+        if !outcome.identities.is_empty() || of_presence >= IDENTITIES_FORMAT {
             let PartitionOutcome { presence, retained, restore, identities } = outcome;
-            return payload::encode_as(IDENTITIES_FORMAT, &(presence, retained, restore, identities));
+            return payload::encode_as(of_presence.max(IDENTITIES_FORMAT), &(presence, retained, restore, identities));
         }
         let retained = (!outcome.retained.is_empty(), &outcome.retained);
         let of_restore = if outcome.restore.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
-        let version = version_of_outcomes(outcome.presence.iter().flatten()).max(of_restore);
+        let version = of_presence.max(of_restore);
         payload::encode_with_tails(version, &outcome.presence, retained, outcome.restore.as_ref())
     }
 }

@@ -10,9 +10,10 @@ const FIXED_BYTES: usize = 64;
 /// Returns an upper bound on the operation's encoded size, accurate to a few bytes per field.
 pub(crate) fn operation_bytes(operation: &Operation) -> usize {
     match operation {
-        Operation::Claim(details) | Operation::GuardedClaim(details) | Operation::SessionClaim(details) => {
-            claim_bytes(details)
-        }
+        Operation::Claim(details)
+        | Operation::GuardedClaim(details)
+        | Operation::SessionClaim(details)
+        | Operation::ClaimWithHistory { details, .. } => claim_bytes(details),
         Operation::Release { client_id, .. }
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }

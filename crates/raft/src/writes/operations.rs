@@ -168,7 +168,14 @@ impl OperationQueue {
 
     /// Returns the newest kind of claim that the cluster supports.
     fn claim_operation(&self) -> ClaimOperation {
-        if self.groups.inboxes_bootstrapped() {
+        let scale_out = self.groups.scale_out();
+        if scale_out.has_filtered_feeds() || scale_out.pattern_routes() {
+            if self.groups.inboxes_bootstrapped() {
+                |details| Operation::ClaimWithHistory { details, with_session: true }
+            } else {
+                |details| Operation::ClaimWithHistory { details, with_session: false }
+            }
+        } else if self.groups.inboxes_bootstrapped() {
             Operation::SessionClaim
         } else if self.groups.can_write_format(GUARDED_CLAIMS_VERSION) {
             Operation::GuardedClaim
@@ -312,9 +319,14 @@ fn complete_operation(queued: QueuedOperation, outcome: Outcome) -> Option<Queue
     match queued {
         QueuedOperation::Claim(details, reply, _) => {
             let result = match outcome {
-                Outcome::Claimed { epoch, displaced } => Ok(ClaimGranted { epoch, displaced, session: None }),
+                Outcome::Claimed { epoch, displaced } => {
+                    Ok(ClaimGranted { epoch, displaced, session: None, history: None })
+                }
                 Outcome::SessionClaimed { epoch, displaced, session } => {
-                    Ok(ClaimGranted { epoch, displaced, session: Some(session) })
+                    Ok(ClaimGranted { epoch, displaced, session: Some(session), history: None })
+                }
+                Outcome::ClaimedWithHistory { epoch, displaced, session, history } => {
+                    Ok(ClaimGranted { epoch, displaced, session, history: Some(Arc::from(history)) })
                 }
                 Outcome::ClaimedAndGone | Outcome::Ended { .. } | Outcome::NotCurrent | Outcome::Changed => {
                     Err(ClaimError::Displaced)

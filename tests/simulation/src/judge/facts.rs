@@ -71,8 +71,10 @@ fn applied_claims<'a>(command: &'a PartitionCommand, before: &PartitionState) ->
                 continue;
             }
             last.0 = number;
-            if let Operation::Claim(details) | Operation::GuardedClaim(details) | Operation::SessionClaim(details) =
-                operation
+            if let Operation::Claim(details)
+            | Operation::GuardedClaim(details)
+            | Operation::SessionClaim(details)
+            | Operation::ClaimWithHistory { details, .. } = operation
             {
                 claims.push(&**details);
             }

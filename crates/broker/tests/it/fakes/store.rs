@@ -4,12 +4,12 @@ use async_trait::async_trait;
 use rollcall_contracts::{
     ClaimError, ClaimGranted, KeepAliveFuture, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture, StatusError,
 };
-use rollcall_presence::{ClaimDetails, ReplacedClaim};
+use rollcall_presence::{ClaimDetails, ClaimHistory, ReplacedClaim};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, LogIndex, PartitionId};
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -36,6 +36,8 @@ pub(crate) struct FakeStore {
     pub(crate) session: Mutex<Option<Epoch>>,
     /// What each claim displaces.
     pub(crate) displaced: Mutex<Option<ReplacedClaim>>,
+    /// The history that each claim reports.
+    pub(crate) history: Mutex<Option<ClaimHistory>>,
     /// Keep-alives on record.
     pub(crate) keep_alives: Mutex<Vec<(ClientId, Epoch, u16)>>,
     /// What becomes of the next ones; `None`: they are recorded.
@@ -62,6 +64,7 @@ impl Default for FakeStore {
             elsewhere: Mutex::default(),
             displaced: Mutex::default(),
             session: Mutex::default(),
+            history: Mutex::default(),
             keep_alives: Mutex::default(),
             keep_alive: Mutex::default(),
             session_expiries: Mutex::default(),
@@ -123,6 +126,7 @@ impl PresenceStore for FakeStore {
                 epoch,
                 displaced: *self.displaced.lock().unwrap(),
                 session: *self.session.lock().unwrap(),
+                history: self.history.lock().unwrap().clone().map(Arc::new),
             }),
         }
     }
