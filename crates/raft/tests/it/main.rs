@@ -5,8 +5,10 @@ mod clocks;
 mod cluster;
 mod feeds;
 mod inboxes;
+mod releases;
 mod restoring;
 mod retained;
+mod retained_probes;
 mod violations;
 
 use cluster::{Cluster, WITHIN, answered, claim, eventually, id};
