@@ -53,6 +53,12 @@ pub enum Mutant {
     PublishAcknowledgedBeforeCommit,
     /// A forwarded message is acknowledged when it is queued, before the subscriber's node has it.
     AcknowledgedBeforePeerReceipt,
+    /// The SUBACK of a folded subscription does not wait until the other nodes have acknowledged its pattern.
+    PatternNotAwaited,
+    /// A snapshot of a node's routes omits its patterns.
+    SnapshotWithoutPatterns,
+    /// A SUBACK waits only for the owner of the claim that its connection replaced, not for earlier owners.
+    OnlyLastOwnerConfirms,
     /// A node that lost its lease never registers a new incarnation.
     NeverRegistersAgain,
     /// The log is never synced to disk.

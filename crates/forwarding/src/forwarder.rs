@@ -19,7 +19,7 @@ use rollcall_contracts::{
 use rollcall_mesh::{EnqueueError, ItemOutcome, OutgoingStreams, PendingReceipt, StreamInitializer, StreamTransport};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::{ConditionCheck, RouteMatches, Strategy};
-use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
+use rollcall_types::{ClientId, Destination, IdPattern, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -275,6 +275,18 @@ impl RouteAnnouncer for Forwarder {
 
     fn route_removed(&self, filter: &str, qos_0_only: bool) {
         self.announce_change(|own| own.remove(filter, qos_0_only));
+    }
+
+    fn folded_route_added(&self, filter: &str, pattern: &IdPattern, qos_0_only: bool) {
+        self.announce_change(|own| own.add_folded(filter, pattern, qos_0_only));
+    }
+
+    fn folded_route_removed(&self, filter: &str, pattern: &IdPattern, qos_0_only: bool) {
+        self.announce_change(|own| own.remove_folded(filter, pattern, qos_0_only));
+    }
+
+    fn is_acknowledged(&self, filter: &str, pattern: Option<&IdPattern>) -> bool {
+        self.routes.local.lock().is_acknowledged(filter, pattern)
     }
 
     fn set_member_count(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {

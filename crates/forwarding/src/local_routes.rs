@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use rollcall_contracts::mutants::Mutant;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart, StreamItem, stream_item::Item};
 use rollcall_routing::{OwnRoutes, announced_filter};
-use rollcall_types::{Incarnation, NodeId};
+use rollcall_types::{IdPattern, Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// The maximum number of routes in one snapshot part. A filter has at most 64 KiB.
@@ -19,8 +20,12 @@ pub(crate) struct LocalRoutes {
     summaries: Vec<String>,
     /// The routes without summaries, for listings. `None` if there are no summaries.
     exact: Option<OwnRoutes>,
+    /// The filters of the folded subscriptions, for listings.
+    folded: OwnRoutes,
     /// Counts the calls of [`Self::outdate_acks`].
     peers_version: u64,
+    /// The value of `peers_version` when this incarnation began, before the streams to its peers were open.
+    peers_version_at_start: u64,
     /// The latest version that all peers have acknowledged.
     acknowledged: Option<RoutesVersion>,
     incarnation: Incarnation,
@@ -50,6 +55,18 @@ impl LocalRoutes {
         self.acknowledged = self.acknowledged.max(Some(version));
     }
 
+    /// Returns true if all peers of that time have acknowledged a subscription's route in this incarnation. A peer
+    /// that started later forwards every message until it has a snapshot, which includes the route.
+    pub(crate) fn is_acknowledged(&self, filter: &str, pattern: Option<&IdPattern>) -> bool {
+        let key = pattern.filter(|_| !self.is_summarized(filter)).map(IdPattern::route_key);
+        if key.is_some() && Mutant::PatternNotAwaited.is_on() {
+            return true;
+        }
+        let required = self.routes.widened_at(key.as_deref().unwrap_or(announced_filter(&self.summaries, filter)));
+        let acknowledged = self.acknowledged.filter(|version| version.peers > self.peers_version_at_start);
+        acknowledged.zip(required).is_some_and(|(version, required)| version.sequence >= required)
+    }
+
     /// Requires new acknowledgements from all peers, because the membership may have changed.
     pub(crate) fn outdate_acks(&mut self) {
         self.peers_version += 1;
@@ -62,6 +79,7 @@ impl LocalRoutes {
         let begins = me > self.incarnation;
         if begins {
             self.incarnation = me;
+            self.peers_version_at_start = self.peers_version;
             self.routes.begin_keeping_routes(me);
         }
         let before = std::mem::replace(&mut self.live, live.clone());
@@ -84,6 +102,29 @@ impl LocalRoutes {
         self.routes.remove(announced_filter(&self.summaries, filter), qos_0_only).map(encode_change)
     }
 
+    /// Adds a folded subscription; returns the change to announce, if any.
+    pub(crate) fn add_folded(&mut self, filter: &str, pattern: &IdPattern, qos_0_only: bool) -> Option<Bytes> {
+        if self.is_summarized(filter) {
+            return self.add(filter, qos_0_only);
+        }
+        self.folded.add(filter, qos_0_only);
+        self.routes.add(&pattern.route_key(), qos_0_only).map(encode_change)
+    }
+
+    /// Removes a folded subscription; returns the change to announce, if any.
+    pub(crate) fn remove_folded(&mut self, filter: &str, pattern: &IdPattern, qos_0_only: bool) -> Option<Bytes> {
+        if self.is_summarized(filter) {
+            return self.remove(filter, qos_0_only);
+        }
+        self.folded.remove(filter, qos_0_only);
+        self.routes.remove(&pattern.route_key(), qos_0_only).map(encode_change)
+    }
+
+    /// A summary takes precedence over a pattern, because it brings the messages here whatever a lookup returns.
+    fn is_summarized(&self, filter: &str) -> bool {
+        announced_filter(&self.summaries, filter) != filter
+    }
+
     /// Sets the members of a shared group; returns the change to announce, if any.
     pub(crate) fn set_members(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) -> Option<Bytes> {
         if let Some(exact) = &mut self.exact {
@@ -95,12 +136,20 @@ impl LocalRoutes {
     /// Returns up to `max` routes that have the prefix and sort after `after`, ordered by filter.
     pub(crate) fn routes_after(&self, prefix: &str, after: &str, max: usize) -> Vec<(String, u32)> {
         let routes = self.exact.as_ref().unwrap_or(&self.routes);
-        routes.filters_after(prefix, after).take(max).map(|(filter, count)| (filter.to_owned(), count)).collect()
+        let own = routes.filters_after(prefix, after).filter(|(filter, _)| IdPattern::from_route_key(filter).is_none());
+        let mut page: BTreeMap<&str, u32> = own.take(max).collect();
+        for (filter, count) in self.folded.filters_after(prefix, after).take(max) {
+            *page.entry(filter).or_default() += count;
+        }
+        page.into_iter().take(max).map(|(filter, count)| (filter.to_owned(), count)).collect()
     }
 
     /// Encodes a snapshot of all routes for one peer, split into parts.
     pub(crate) fn snapshot_parts(&self, to: NodeId) -> Vec<Bytes> {
-        let snapshot = self.routes.snapshot();
+        let mut snapshot = self.routes.snapshot();
+        if Mutant::SnapshotWithoutPatterns.is_on() {
+            snapshot.routes.retain(|route| IdPattern::from_route_key(&route.filter).is_none());
+        }
         let mut parts = vec![Vec::new()];
         let mut bytes = 0;
         for route in snapshot.routes {

@@ -14,6 +14,7 @@
 mod affinity;
 mod conditions;
 mod destinations;
+mod folding;
 mod pattern_routes;
 mod peer_routes;
 mod route_matches;
@@ -24,6 +25,7 @@ mod summaries;
 
 pub use affinity::Affinity;
 pub use conditions::{ConditionCache, ConditionCheck, IgnoreConditions, SubscriptionCondition};
+pub use folding::{BroadcastReason, FOLD_THRESHOLD, PATTERNS_MAX, PatternCounts};
 pub use pattern_routes::PatternMatch;
 pub use peer_routes::{PeerRoutes, UpdateOutcome};
 pub use rollcall_filters::{AddOutcome, SubscriptionTable, filter_matches};

@@ -63,10 +63,16 @@ pub struct OwnRoutes {
     incarnation: Incarnation,
     sequence: u64,
     digest: u64,
-    /// Subscription counts by filter.
-    routes: BTreeMap<String, Members>,
+    routes: BTreeMap<String, OwnRoute>,
     /// The conditions of shared subscriptions, by share key. The key already identifies the text, so digests omit it.
     conditions: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct OwnRoute {
+    members: Members,
+    /// See [`OwnRoutes::widened_at`].
+    widened_at: u64,
 }
 
 /// The subscription counts for one filter.
@@ -105,6 +111,7 @@ impl OwnRoutes {
     pub fn begin_keeping_routes(&mut self, incarnation: Incarnation) {
         self.incarnation = incarnation;
         self.sequence = 0;
+        self.routes.values_mut().for_each(|route| route.widened_at = 0);
     }
 
     /// Adds a subscription; returns the change to announce, if any.
@@ -134,7 +141,14 @@ impl OwnRoutes {
     /// Returns the number of subscriptions with this filter.
     #[must_use]
     pub fn count(&self, filter: &str) -> u32 {
-        self.routes.get(filter).map_or(0, |members| members.total())
+        self.routes.get(filter).map_or(0, |route| route.members.total())
+    }
+
+    /// Returns the sequence number of the last change that made a non-shared route match more messages. A peer that
+    /// has applied it forwards the messages of all the route's subscriptions.
+    #[must_use]
+    pub fn widened_at(&self, filter: &str) -> Option<u64> {
+        self.routes.get(filter).map(|route| route.widened_at)
     }
 
     /// Returns the filters that start with `prefix` and sort after `after`, each with its subscription count.
@@ -144,13 +158,13 @@ impl OwnRoutes {
         let behind = self.routes.range::<str, _>((from, Bound::Unbounded));
         behind
             .take_while(move |(filter, _)| filter.starts_with(prefix))
-            .map(|(f, members)| (f.as_str(), members.total()))
+            .map(|(f, route)| (f.as_str(), route.members.total()))
     }
 
     /// Returns all routes, for a peer that is new or has missed a change.
     #[must_use]
     pub fn snapshot(&self) -> RouteSnapshot {
-        let to_route = |(filter, members): (&String, &Members)| self.route(filter, announced_members(filter, *members));
+        let to_route = |(filter, own): (&String, &OwnRoute)| self.route(filter, announced_members(filter, own.members));
         RouteSnapshot {
             incarnation: self.incarnation,
             sequence: self.sequence,
@@ -176,7 +190,7 @@ impl OwnRoutes {
     }
 
     fn adjust_count(&mut self, filter: &str, qos_0_only: bool, by: i32) -> Option<RouteChange> {
-        let mut members = self.routes.get(filter).copied().unwrap_or_default();
+        let mut members = self.routes.get(filter).copied().unwrap_or_default().members;
         let count = if qos_0_only { &mut members.qos_0_only } else { &mut members.count };
         *count = count.saturating_add_signed(by);
         self.set(filter, Members { offline: false, ..members })
@@ -184,11 +198,16 @@ impl OwnRoutes {
 
     fn set(&mut self, filter: &str, members: Members) -> Option<RouteChange> {
         let before = match members.total() {
-            0 => self.routes.remove(filter),
-            _ => self.routes.insert(filter.to_owned(), members),
+            0 => self.routes.remove(filter).unwrap_or_default().members,
+            _ => {
+                let route = self.routes.entry(filter.to_owned()).or_default();
+                if route.members.total() == 0 || (route.members.count == 0 && members.count > 0) {
+                    route.widened_at = self.sequence + 1;
+                }
+                std::mem::replace(&mut route.members, members)
+            }
         };
-        let (announced, now) =
-            (announced_members(filter, before.unwrap_or_default()), announced_members(filter, members));
+        let (announced, now) = (announced_members(filter, before), announced_members(filter, members));
         if announced == now {
             return None;
         }

@@ -15,11 +15,13 @@ pub(crate) mod identity;
 pub(crate) mod inbox;
 pub(crate) mod inbox_link;
 pub(crate) mod retained_order;
+pub(crate) mod revocations;
 
 use crate::client_session::{
     backpressure::{CongestedSession, Congestion, CongestionCheck},
     held_back::{HeldBackQueue, SupersededTopics},
     inbox_link::InboxLink,
+    revocations::Revocations,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, EVENTS_ROOT};
@@ -47,6 +49,7 @@ pub(crate) struct ClientSession {
     /// Held while the session moves between the registry and the offline store, so that it is always in one of them.
     pub(crate) location_lock: Mutex<()>,
     pub(crate) inbox: Option<Box<InboxLink>>,
+    pub(crate) revocations: Revocations,
     connected: AtomicBool,
     /// True if the client is offline or has a long queue.
     memory_charged: AtomicBool,
@@ -164,6 +167,7 @@ impl ClientSession {
             username,
             location_lock,
             inbox: None,
+            revocations: Revocations::default(),
             connected,
             memory_charged,
             inner,
@@ -174,6 +178,11 @@ impl ClientSession {
     /// Returns true if messages of this QoS arrive through the inbox instead of directly from the publisher.
     pub(crate) fn reads_from_inbox(&self, qos: QoS) -> bool {
         qos > QoS::AtMostOnce && self.has_inbox()
+    }
+
+    /// Returns true if the session outlives its connection in this node's memory.
+    pub(crate) fn is_persistent_in_memory(&self) -> bool {
+        !self.has_inbox() && self.inner.lock().session.expiry_s() > 0
     }
 
     pub(crate) fn set_identity(&self, identity: SessionIdentity) {

@@ -171,7 +171,7 @@ impl InboxAttacher {
         if OptionFuture::from(released).await == Some(false) {
             return Err(ConnectRefusal::Unavailable);
         }
-        if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce()).flatten() {
+        if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce_session(&open.session)).flatten() {
             let _ = timeout(ANNOUNCE_TIMEOUT, known).await;
         }
         // Read the queued messages now, so that they follow the CONNACK immediately.

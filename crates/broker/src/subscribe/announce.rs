@@ -4,6 +4,7 @@
 use crate::{
     connection::Connection,
     subscribe::{SubscribeHandler, request::SubscribeRequest},
+    subscriptions::both,
 };
 use rollcall_contracts::RoutePropagation;
 use rollcall_session::{ReasonCode, SubscribeResult};
@@ -50,11 +51,11 @@ impl SubscribeHandler {
         if !answers.iter().any(|answer| matches!(answer, SubscribeResult::Granted { .. })) {
             return SubscribeProgress::Now(answers);
         }
-        let known: RoutePropagation = match (self.subscriptions.announce(), written) {
-            (None, None) => return SubscribeProgress::Now(answers),
-            (Some(known), None) | (None, Some(known)) => known,
-            (Some(known), Some(written)) => Box::pin(async move { written.await && known.await }),
-        };
+        let granted =
+            requests.iter().zip(&answers).filter(|(_, answer)| matches!(answer, SubscribeResult::Granted { .. }));
+        let granted = granted.map(|(request, _)| request.subscription.filter.as_str());
+        let announced = self.subscriptions.announce_filters(&connection.session, granted);
+        let Some(known) = both(written, announced) else { return SubscribeProgress::Now(answers) };
         let within = self.inboxes.change_timeout();
         let (this, connection) = (self.clone(), connection.clone());
         let filters: Vec<String> = requests.iter().map(|request| request.subscription.filter.clone()).collect();

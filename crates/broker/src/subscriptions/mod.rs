@@ -3,25 +3,29 @@
 
 pub(crate) mod matching;
 pub(crate) mod options;
+mod routes;
 pub(crate) mod shared;
 mod suspended;
 
 use crate::{
     client_session::ClientSession,
+    config::BrokerConfig,
     connection::Connection,
     subscriptions::{
         options::{InboxSwitch, SubscriptionOptions},
+        routes::{Routes, folded_into},
         shared::{JoinOutcome, SharedGroups},
         suspended::SuspendedSubscriptions,
     },
 };
 use parking_lot::{Mutex, RwLock};
-use rollcall_contracts::{RouteAnnouncer, RoutePropagation};
-use rollcall_routing::{ConditionCache, Strategy, SubscriptionCondition, SubscriptionTable, split_shared};
-use rollcall_types::{QoS, Subscription, join_condition, share_key, split_share_key};
+use rollcall_contracts::{RouteAnnouncer, RoutePropagation, ScaleOut};
+use rollcall_routing::{
+    BroadcastReason, ConditionCache, PatternCounts, SubscriptionCondition, SubscriptionTable, split_shared,
+};
+use rollcall_types::{QoS, Subscription, share_key, split_share_key};
 use std::{
     cmp::Ordering,
-    fmt,
     num::NonZeroU32,
     sync::{Arc, atomic},
 };
@@ -34,10 +38,6 @@ pub(crate) struct Subscriptions {
     conditions: Mutex<ConditionCache>,
 }
 
-/// Announces routes to the other nodes. Called under the subscription lock, to keep changes in order.
-#[derive(Default)]
-struct Routes(Option<Arc<dyn RouteAnnouncer>>);
-
 #[derive(Debug, Default)]
 struct Inner {
     table: SubscriptionTable<Subscriber, SubscriptionOptions>,
@@ -45,6 +45,7 @@ struct Inner {
     shared: SubscriptionTable<u64, ()>,
     groups: SharedGroups,
     suspended: SuspendedSubscriptions,
+    patterns: PatternCounts,
 }
 
 /// A session as a key in the subscription table, compared by session number.
@@ -88,11 +89,15 @@ pub(crate) struct GrantedSubscription {
 }
 
 impl Subscriptions {
-    pub(crate) fn new(strategy: Strategy, routes: Option<Arc<dyn RouteAnnouncer>>) -> Self {
-        let groups = SharedGroups::new(strategy);
+    pub(crate) fn new(
+        config: &BrokerConfig,
+        announcer: Option<Arc<dyn RouteAnnouncer>>,
+        scale_out: Arc<ScaleOut>,
+    ) -> Self {
+        let groups = SharedGroups::new(config.shared_strategy);
         Subscriptions {
             inner: RwLock::new(Inner { groups, ..Inner::default() }),
-            routes: Routes(routes),
+            routes: Routes { announcer, scale_out, queue_qos_0: config.queue_qos_0 },
             conditions: Mutex::default(),
         }
     }
@@ -100,11 +105,34 @@ impl Subscriptions {
     /// Returns a future that resolves when the other nodes know all current routes, or `None` if there is nothing to
     /// wait for.
     pub(crate) fn announce(&self) -> Option<RoutePropagation> {
-        self.routes.0.as_ref()?.announce()
+        self.routes.announcer.as_ref()?.announce()
+    }
+
+    /// Returns a future that resolves when the other nodes forward messages to these subscriptions of the session, or
+    /// `None` if they already do.
+    pub(crate) fn announce_filters<'a>(
+        &self,
+        session: &Arc<ClientSession>,
+        mut filters: impl Iterator<Item = &'a str>,
+    ) -> Option<RoutePropagation> {
+        let announcer = self.routes.announcer.as_ref()?;
+        let is_acknowledged = |filter: &str| {
+            self.inner.read().options(session, filter).is_none_or(|options| {
+                split_shared(filter).is_none()
+                    && announcer.is_acknowledged(filter, folded_into(session, filter, options).as_ref())
+            })
+        };
+        let are_acknowledged = self.routes.scale_out.pattern_routes() && filters.all(is_acknowledged);
+        both(if are_acknowledged { None } else { announcer.announce() }, session.revocations.pending())
+    }
+
+    /// Like [`Self::announce_filters`], for all subscriptions of the session.
+    pub(crate) fn announce_session(&self, session: &Arc<ClientSession>) -> Option<RoutePropagation> {
+        self.announce_filters(session, self.export(session).iter().map(|one| one.filter.as_str()))
     }
 
     pub(crate) fn route_announcer(&self) -> Option<Arc<dyn RouteAnnouncer>> {
-        self.routes.0.clone()
+        self.routes.announcer.clone()
     }
 
     pub(crate) fn compile(&self, condition: &str) -> Arc<SubscriptionCondition> {
@@ -114,13 +142,28 @@ impl Subscriptions {
     fn options_for(&self, subscription: &Subscription) -> SubscriptionOptions {
         let Subscription { qos, no_local, retain_as_published, subscription_id, .. } = *subscription;
         let condition = subscription.condition.as_deref().map(|text| self.compile(text));
-        let inbox_switch = InboxSwitch::NotPending;
-        SubscriptionOptions { qos, no_local, retain_as_published, subscription_id, condition, inbox_switch }
+        let (inbox_switch, broadcast_reason) = (InboxSwitch::NotPending, Some(BroadcastReason::Disabled));
+        SubscriptionOptions {
+            qos,
+            no_local,
+            retain_as_published,
+            subscription_id,
+            condition,
+            inbox_switch,
+            broadcast_reason,
+        }
     }
 
     /// Adds or replaces a subscription and announces its route.
-    fn add_locked(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str, options: SubscriptionOptions) {
+    fn add_locked(
+        &self,
+        inner: &mut Inner,
+        session: &Arc<ClientSession>,
+        filter: &str,
+        mut options: SubscriptionOptions,
+    ) {
         if let Some((_, topics)) = split_shared(filter) {
+            options.broadcast_reason = Some(BroadcastReason::Shared);
             let previous = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
             let key = share_key(filter, options.condition.as_ref().map(|condition| condition.id));
             let is_same_route = previous.as_deref() == Some(&*key)
@@ -138,18 +181,23 @@ impl Subscriptions {
             }
             return;
         }
-        let before = inner.uses_inbox(session, filter);
+        let before = inner.options(session, filter).cloned();
+        options.broadcast_reason = match &before {
+            // A replaced subscription keeps its route, so that its messages are not interrupted (MQTT-3.8.4-4).
+            Some(before) => before.broadcast_reason,
+            None => self.routes.choose(&mut inner.patterns, session, filter, &options),
+        };
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
         if let Some(link) = session.inbox.as_ref().filter(|_| !qos_0_only) {
             link.has_qos_0.store(true, atomic::Ordering::Relaxed);
         }
-        inner.table.add(Subscriber(session.clone()), filter, options);
-        if before != Some(qos_0_only) {
-            self.routes.announce_change(filter, true, qos_0_only);
-            if let Some(before) = before {
-                self.routes.announce_change(filter, false, before);
+        if before.as_ref().is_none_or(|before| session.reads_from_inbox(before.matched_qos()) != qos_0_only) {
+            self.routes.announce_added(session, filter, &options);
+            if let Some(before) = &before {
+                self.routes.announce_removed(session, filter, before);
             }
         }
+        inner.table.add(Subscriber(session.clone()), filter, options);
     }
 
     /// Removes a subscription and announces the removal of its route.
@@ -167,7 +215,7 @@ impl Subscriptions {
             Some(key) => self.leave_group(inner, session, &key),
             None => {
                 inner.table.remove(&Subscriber(session.clone()), filter);
-                self.routes.announce_change(filter, false, session.reads_from_inbox(options.matched_qos()));
+                self.routes.release(&mut inner.patterns, session, filter, &options);
             }
         }
         Some(GrantedSubscription { qos: options.qos, subscription_id: options.subscription_id })
@@ -347,8 +395,9 @@ impl Subscriptions {
         let mut inner = self.inner.write();
         let plain: Vec<String> = inner.table.filters_of(&subscriber).collect();
         for filter in &plain {
-            let qos_0_only = session.has_inbox() && inner.uses_inbox(session, filter) == Some(true);
-            self.routes.announce_change(filter, false, qos_0_only);
+            if let Some(options) = inner.table.options_of(&subscriber, filter).cloned() {
+                self.routes.release(&mut inner.patterns, session, filter, &options);
+            }
         }
         inner.table.remove_all(&subscriber);
         let shared = inner.groups.filters_of(session.number).to_vec();
@@ -360,7 +409,7 @@ impl Subscriptions {
 
     /// Returns one page of the routes announced to the other nodes.
     pub(crate) fn announced_routes(&self, prefix: &str, after: &str, max: usize) -> Vec<(String, u32)> {
-        self.routes.0.as_ref().map(|routes| routes.announced_routes(prefix, after, max)).unwrap_or_default()
+        self.routes.announcer.as_ref().map(|routes| routes.announced_routes(prefix, after, max)).unwrap_or_default()
     }
 
     /// Returns the members of one shared subscription, up to the given limit.
@@ -374,27 +423,11 @@ impl Subscriptions {
     }
 }
 
-impl Routes {
-    fn announce_change(&self, filter: &str, added: bool, qos_0_only: bool) {
-        match &self.0 {
-            Some(routes) if added => routes.route_added(filter, qos_0_only),
-            Some(routes) => routes.route_removed(filter, qos_0_only),
-            None => {}
-        }
-    }
-
-    /// Announces the current members of a shared subscription.
-    fn announce_members(&self, groups: &SharedGroups, key: &str) {
-        let Some(routes) = self.0.as_ref() else { return };
-        let (count, offline, with_inbox) = groups.member_counts(key);
-        let condition = groups.number(key).and_then(|group| groups.condition(group));
-        routes.set_member_count(&join_condition(key, condition.map(|one| &*one.text)), count, offline, with_inbox);
-    }
-}
-
-impl fmt::Debug for Routes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Routes")
+/// Combines two optional waits into one that succeeds if both do.
+pub(crate) fn both(first: Option<RoutePropagation>, second: Option<RoutePropagation>) -> Option<RoutePropagation> {
+    match (first, second) {
+        (Some(first), Some(second)) => Some(Box::pin(async move { first.await && second.await })),
+        (first, second) => first.or(second),
     }
 }
 

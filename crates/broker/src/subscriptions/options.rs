@@ -1,6 +1,6 @@
 //! The options of a shared or non-shared subscription.
 
-use rollcall_routing::SubscriptionCondition;
+use rollcall_routing::{BroadcastReason, SubscriptionCondition};
 use rollcall_types::{QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -13,6 +13,8 @@ pub(crate) struct SubscriptionOptions {
     pub(crate) subscription_id: Option<NonZeroU32>,
     pub(crate) condition: Option<Arc<SubscriptionCondition>>,
     pub(crate) inbox_switch: InboxSwitch,
+    /// `None` if the subscription is folded into a pattern route. Set when the subscription enters the table.
+    pub(crate) broadcast_reason: Option<BroadcastReason>,
 }
 
 /// Tracks a subscription whose QoS 1 and 2 messages are switching to delivery through the inbox. Until the switch

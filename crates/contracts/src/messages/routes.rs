@@ -1,7 +1,7 @@
 //! Interfaces through which a broker announces its subscriptions to other nodes and learns those of the inbox groups.
 
 use rollcall_inbox::Route;
-use rollcall_types::{InboxGroup, LogIndex};
+use rollcall_types::{IdPattern, InboxGroup, LogIndex};
 use std::pin::Pin;
 
 /// Resolves once every other live node has received the earlier route announcements; false if a node is unreachable.
@@ -16,6 +16,12 @@ pub trait RouteAnnouncer: Send + Sync + 'static {
     /// Counts the removal of one subscription to this filter.
     fn route_removed(&self, filter: &str, qos_0_only: bool);
 
+    /// Like [`Self::route_added`], but announces the pattern in place of the filter.
+    fn folded_route_added(&self, filter: &str, pattern: &IdPattern, qos_0_only: bool);
+
+    /// Counts the removal of one folded subscription. The last one withdraws the pattern.
+    fn folded_route_removed(&self, filter: &str, pattern: &IdPattern, qos_0_only: bool);
+
     /// Sets the member count of a shared group, given as its share key joined with its condition. `count` is the
     /// number of connected members; if none is connected, it is the total and `away` is true. Connected members that
     /// receive only QoS 0 messages on this node are counted separately.
@@ -29,6 +35,10 @@ pub trait RouteAnnouncer: Send + Sync + 'static {
     /// before this call; `None` if there is no other node. The future waits for an unresponsive node until that node's
     /// lease expires.
     fn announce(&self) -> Option<RoutePropagation>;
+
+    /// Returns true if the other nodes have acknowledged the route of this non-shared subscription, which then need
+    /// not wait for [`Self::announce`]. `pattern` is set for a folded subscription.
+    fn is_acknowledged(&self, filter: &str, pattern: Option<&IdPattern>) -> bool;
 
     /// Resolves to true once every node with a lease, including this one, has applied the group's routes up to this
     /// entry. An unresponsive node is awaited until it is no longer live. Resolves to false on timeout.

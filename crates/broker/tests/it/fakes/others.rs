@@ -5,7 +5,7 @@ use rollcall_contracts::{
     CallError, ConditionCheck, EnqueueFuture, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerAcks,
     PeerPublisher, PendingAcks, RouteAnnouncer, RoutePropagation, UnservedGroup,
 };
-use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, LogIndex, Message, NodeId, NodeName, QoS};
+use rollcall_types::{ClientId, Destination, Epoch, IdPattern, InboxGroup, LogIndex, Message, NodeId, NodeName, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -120,6 +120,18 @@ impl RouteAnnouncer for FakeBoard {
     fn route_removed(&self, filter: &str, qos_0_only: bool) {
         let only = if qos_0_only { " at QoS 0" } else { "" };
         self.told.lock().unwrap().push(format!("-{filter}{only}"));
+    }
+
+    fn folded_route_added(&self, _: &str, pattern: &IdPattern, qos_0_only: bool) {
+        self.route_added(&pattern.to_string(), qos_0_only);
+    }
+
+    fn folded_route_removed(&self, _: &str, pattern: &IdPattern, qos_0_only: bool) {
+        self.route_removed(&pattern.to_string(), qos_0_only);
+    }
+
+    fn is_acknowledged(&self, _: &str, _: Option<&IdPattern>) -> bool {
+        false
     }
 
     fn set_member_count(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {

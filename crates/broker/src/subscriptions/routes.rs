@@ -1,0 +1,97 @@
+//! Announces the routes of this node's subscriptions, and decides which subscriptions are folded into pattern routes.
+
+use crate::{
+    client_session::ClientSession,
+    subscriptions::{options::SubscriptionOptions, shared::SharedGroups},
+};
+use rollcall_contracts::{RouteAnnouncer, ScaleOut};
+use rollcall_routing::{BroadcastReason, PatternCounts};
+use rollcall_types::{IdPattern, join_condition};
+use std::{fmt, sync::Arc};
+
+/// Called under the subscription lock, to keep changes in order.
+#[derive(Default)]
+pub(super) struct Routes {
+    pub(super) announcer: Option<Arc<dyn RouteAnnouncer>>,
+    pub(super) scale_out: Arc<ScaleOut>,
+    pub(super) queue_qos_0: bool,
+}
+
+impl Routes {
+    /// Counts a new non-shared subscription. Returns `None` if it is folded.
+    pub(super) fn choose(
+        &self,
+        counts: &mut PatternCounts,
+        session: &ClientSession,
+        filter: &str,
+        options: &SubscriptionOptions,
+    ) -> Option<BroadcastReason> {
+        if !self.scale_out.pattern_routes() {
+            return Some(BroadcastReason::Disabled);
+        }
+        match IdPattern::of(session.client_id.as_str(), filter) {
+            None if filter.starts_with('$') => Some(BroadcastReason::SystemTopic),
+            None => Some(BroadcastReason::NoClientId),
+            Some(_) if session.is_persistent_in_memory() => Some(BroadcastReason::InMemorySession),
+            Some(_) if !session.revocations.are_known() => Some(BroadcastReason::Disabled),
+            Some(_) if session.has_inbox() && self.queue_qos_0 => Some(BroadcastReason::QueueQos0),
+            Some(_) if session.reads_from_inbox(options.qos) && options.condition.is_some() => {
+                Some(BroadcastReason::Condition)
+            }
+            Some(pattern) => counts.add(&pattern),
+        }
+    }
+
+    /// Removes a non-shared subscription from the counts, and announces its removal.
+    pub(super) fn release(
+        &self,
+        counts: &mut PatternCounts,
+        session: &ClientSession,
+        filter: &str,
+        options: &SubscriptionOptions,
+    ) {
+        self.announce_removed(session, filter, options);
+        if options.broadcast_reason != Some(BroadcastReason::Disabled)
+            && let Some(pattern) = IdPattern::of(session.client_id.as_str(), filter)
+        {
+            counts.remove(pattern, options.broadcast_reason);
+        }
+    }
+
+    pub(super) fn announce_added(&self, session: &ClientSession, filter: &str, options: &SubscriptionOptions) {
+        let Some(announcer) = &self.announcer else { return };
+        let qos_0_only = session.reads_from_inbox(options.matched_qos());
+        match folded_into(session, filter, options) {
+            Some(pattern) => announcer.folded_route_added(filter, &pattern, qos_0_only),
+            None => announcer.route_added(filter, qos_0_only),
+        }
+    }
+
+    pub(super) fn announce_removed(&self, session: &ClientSession, filter: &str, options: &SubscriptionOptions) {
+        let Some(announcer) = &self.announcer else { return };
+        let qos_0_only = session.reads_from_inbox(options.matched_qos());
+        match folded_into(session, filter, options) {
+            Some(pattern) => announcer.folded_route_removed(filter, &pattern, qos_0_only),
+            None => announcer.route_removed(filter, qos_0_only),
+        }
+    }
+
+    /// Announces the current members of a shared subscription.
+    pub(super) fn announce_members(&self, groups: &SharedGroups, key: &str) {
+        let Some(announcer) = &self.announcer else { return };
+        let (count, offline, with_inbox) = groups.member_counts(key);
+        let condition = groups.number(key).and_then(|group| groups.condition(group));
+        announcer.set_member_count(&join_condition(key, condition.map(|one| &*one.text)), count, offline, with_inbox);
+    }
+}
+
+/// Returns the pattern of a folded subscription. It is computed again each time, to keep the table small.
+pub(super) fn folded_into(session: &ClientSession, filter: &str, options: &SubscriptionOptions) -> Option<IdPattern> {
+    options.broadcast_reason.is_none().then(|| IdPattern::of(session.client_id.as_str(), filter))?
+}
+
+impl fmt::Debug for Routes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Routes")
+    }
+}
