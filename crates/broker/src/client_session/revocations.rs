@@ -3,7 +3,8 @@
 //! A node does not look up a client that is connected to it. Until it learns of a takeover, it therefore forwards no
 //! messages to the new connection's folded subscriptions.
 
-use rollcall_contracts::RoutePropagation;
+use rollcall_contracts::{ClaimGranted, PresenceStore, RoutePropagation};
+use rollcall_types::ClientId;
 use std::sync::OnceLock;
 use tokio::{sync::watch, task::JoinSet};
 
@@ -19,10 +20,13 @@ struct Confirmation {
 
 impl Revocations {
     /// Runs the confirmation in the background, because a subscription can become active without a SUBACK that waits
-    /// for it. `None` means that there is nothing to confirm.
-    pub(crate) fn start(&self, confirmation: Option<RoutePropagation>) {
+    /// for it.
+    pub(crate) fn start(&self, store: &dyn PresenceStore, client_id: &ClientId, granted: &ClaimGranted) {
+        if granted.history.is_none() {
+            return;
+        }
         self.0.get_or_init(|| {
-            let confirmation = confirmation?;
+            let confirmation = store.confirm_revocations(client_id, granted)?;
             let ((result, is_confirmed), mut task) = (watch::channel(false), JoinSet::new());
             task.spawn(async move {
                 result.send_replace(confirmation.await);

@@ -23,7 +23,7 @@ use crate::{
     subscriptions::Subscriptions,
 };
 use futures_util::future::OptionFuture;
-use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, RetainedPosition};
+use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, PresenceStore, RetainedPosition};
 use rollcall_inbox::{Attach, AttachResult, Operation, Outcome, RetainedOffset, Subscription, UNREPORTED_MAX};
 use rollcall_session::{CloseReason, ConnectRefusal, InboxStart};
 use rollcall_types::{Epoch, Incarnation};
@@ -65,6 +65,7 @@ struct PendingAttach<'a> {
 pub(crate) struct InboxAttacher {
     config: Arc<BrokerConfig>,
     metrics: Arc<Metrics>,
+    store: Arc<dyn PresenceStore>,
     admission: Arc<dyn Admission>,
     registry: Arc<Registry>,
     subscriptions: Arc<Subscriptions>,
@@ -94,6 +95,7 @@ impl InboxAttacher {
         Arc::new(InboxAttacher {
             config: resources.config.clone(),
             metrics: resources.metrics.clone(),
+            store: resources.store.clone(),
             admission: resources.admission.clone(),
             registry: resources.registry.clone(),
             subscriptions: resources.subscriptions.clone(),
@@ -147,7 +149,6 @@ impl InboxAttacher {
             return Ok((turn, None));
         };
         self.session_events.report_ended_inboxes(attached.ended.take().into_iter().collect());
-        let served = SessionClaim { epoch: granted.epoch, incarnation };
         let link = InboxLink { session, ..InboxLink::new(readers.link.clone(), attached.attachment, incarnation) };
         // An earlier connection may have ended before it released the receipts of its accepted QoS 2 messages.
         let released = (!attached.awaiting_pubrel.is_empty()).then(|| {
@@ -161,12 +162,12 @@ impl InboxAttacher {
             let import = self.session_tasks.spawn(async move {
                 let imported = this.handover.import_session(&link, &request, before, &granted, turn).await;
                 let (turn, attached, suspended) = imported.inspect_err(|_| link.abandon(0))?;
-                Ok((turn, this.create_session(&readers, link, &request, attached, &suspended, served), true))
+                Ok((turn, this.create_session(&readers, link, &request, attached, &suspended, &granted), true))
             });
             import.await.unwrap_or(Err(ConnectRefusal::Unavailable))?
         } else {
             let has_messages = attached.next > attached.first;
-            (turn, self.create_session(readers, link, request, attached, &suspended, served), has_messages)
+            (turn, self.create_session(readers, link, request, attached, &suspended, &granted), has_messages)
         };
         if OptionFuture::from(released).await == Some(false) {
             return Err(ConnectRefusal::Unavailable);
@@ -190,7 +191,7 @@ impl InboxAttacher {
         request: &SessionRequest,
         attached: AttachResult,
         suspended: &[String],
-        served: SessionClaim,
+        granted: &ClaimGranted,
     ) -> AttachedInbox {
         let AttachResult {
             attachment,
@@ -207,9 +208,11 @@ impl InboxAttacher {
             self.sessions.end(&out_of_date.0);
         }
         let whose = (self.registry.next_number(), request.client_id.clone(), request.username.clone());
+        let served = SessionClaim { epoch: granted.epoch, incarnation: link.incarnation };
         let start = InboxStart { first, sent, unreported_max: UNREPORTED_MAX, accepted };
         let session =
             Arc::new(ClientSession::with_inbox(whose, link, start, served, request.attach_params.session_expiry_s));
+        session.revocations.start(&*self.store, &request.client_id, granted);
         if self.config.queue_qos_0 && next > first {
             session.place_barrier_at(next);
         }

@@ -303,6 +303,9 @@ impl Connector {
         let served = SessionClaim { epoch: granted.epoch, incarnation };
         let is_clean = session_request.attach_params.session_expiry_s == 0;
         let (session, goes_on) = self.sessions.resume_or_create(session_request, resumable, number, served);
+        if is_clean && !goes_on {
+            session.revocations.start(&*self.store, &client_id, &granted);
+        }
         let session_present = goes_on && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
         // A persistent session in a node's memory could move to a node that does not check its messages.
         let checks_reads = match &session.inbox {

@@ -1,5 +1,6 @@
 //! The interface of the replicated presence store for the broker and the HTTP gateway.
 
+use crate::RoutePropagation;
 use async_trait::async_trait;
 use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, ReplacedClaim};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeName, PartitionId};
@@ -11,6 +12,12 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// Commits a claim on a quorum. If the caller drops the future, the store queues a release after the claim, so that
     /// no claim is leaked.
     async fn claim(&self, details: ClaimDetails) -> Result<ClaimGranted, ClaimError>;
+
+    /// Returns a future that notifies the other nodes in the claim's history, or `None` if there are none. It resolves
+    /// once each of them has confirmed that it no longer has the client, or is fenced. Dropping it stops the retries.
+    fn confirm_revocations(&self, _client_id: &ClientId, _granted: &ClaimGranted) -> Option<RoutePropagation> {
+        None
+    }
 
     /// Queues the release of a claim. Never blocks. The release is retried until it is applied or the incarnation ends,
     /// even if the caller drops the future.

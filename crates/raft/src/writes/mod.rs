@@ -6,3 +6,4 @@ pub(crate) mod entries;
 pub(crate) mod format_adoption;
 pub(crate) mod operations;
 pub(crate) mod presence_client;
+pub(crate) mod revocations;

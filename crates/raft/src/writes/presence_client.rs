@@ -12,14 +12,15 @@ use crate::{
     writes::{
         encoded_size::claim_bytes,
         operations::{GUARDED_CLAIMS_VERSION, OperationQueue, OutstandingOperations, QueuedOperation},
+        revocations::RevocationNotifier,
     },
 };
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    ClaimEndReason, ClaimError, ClaimGranted, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture, StatusError,
-    StatusReceiver, trace,
+    ClaimEndReason, ClaimError, ClaimGranted, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture,
+    RoutePropagation, StatusError, StatusReceiver, trace,
 };
 use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim, WILL_OWNER_FORMAT_VERSION};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, FeedPosition, Owner, PartitionId};
@@ -40,6 +41,7 @@ pub struct PresenceClient {
     reader: Arc<Reader>,
     serving: ArcSwapOption<ServingTerm>,
     takeover_notifications: TaskTracker,
+    revocations: Arc<RevocationNotifier>,
 }
 
 /// The queues of the incarnation that currently serves clients.
@@ -53,7 +55,13 @@ struct ServingTerm {
 
 impl PresenceClient {
     pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>) -> Self {
-        PresenceClient { groups, reader, serving: ArcSwapOption::empty(), takeover_notifications: TaskTracker::new() }
+        PresenceClient {
+            revocations: RevocationNotifier::new(Arc::clone(&groups)),
+            groups,
+            reader,
+            serving: ArcSwapOption::empty(),
+            takeover_notifications: TaskTracker::new(),
+        }
     }
 
     /// Starts the queues for a new incarnation. Operation numbers start at 1 on every partition.
@@ -182,6 +190,10 @@ impl PresenceStore for PresenceClient {
             // If the claim is granted later, the queue finds the reply channel closed and releases the claim.
             Err(_) => Err(ClaimError::Unavailable),
         }
+    }
+
+    fn confirm_revocations(&self, client_id: &ClientId, granted: &ClaimGranted) -> Option<RoutePropagation> {
+        self.revocations.confirm(client_id, granted)
     }
 
     fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture {
