@@ -1,6 +1,7 @@
 //! Gives QoS 1 and 2 messages an id while a subscription to them changes its delivery path, so that the subscriber's
 //! node recognizes a message that arrives on both paths. The id travels as the trace id, with a time of 0.
 
+use crate::subscriptions::overlap::may_overlap;
 use parking_lot::Mutex;
 use rollcall_types::{Message, MessageId, QoS};
 use std::{
@@ -64,18 +65,6 @@ impl MessageTagger {
         filters.iter().find(|(filter, _)| filter.as_ref().is_none_or(|filter| may_overlap(filter, topic)))?;
         *last_id = last_id.wrapping_add(1);
         Some(MessageId::new(0, 0, *last_id))
-    }
-}
-
-/// Returns false if no topic matches both filters.
-pub(crate) fn may_overlap(one: &str, other: &str) -> bool {
-    let (mut one, mut other) = (one.split('/'), other.split('/'));
-    loop {
-        match (one.next(), other.next()) {
-            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
-            (Some(left), Some(right)) if left == right || left == "+" || right == "+" => {}
-            _ => return false,
-        }
     }
 }
 

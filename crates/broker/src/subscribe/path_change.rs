@@ -6,8 +6,11 @@
 //! If a wait times out, the change is refused or the connection is closed.
 
 use crate::{
-    client_session::ClientSession, connection::Connection, inboxes::tagging::may_overlap, peers::wire::PeerRequest,
-    subscribe::SubscribeHandler, subscriptions::PathChange,
+    client_session::ClientSession,
+    connection::Connection,
+    peers::wire::PeerRequest,
+    subscribe::SubscribeHandler,
+    subscriptions::{PathChange, overlap::may_overlap},
 };
 use futures_util::future::BoxFuture;
 use rollcall_contracts::RoutePropagation;

@@ -3,6 +3,7 @@
 
 pub(crate) mod matching;
 pub(crate) mod options;
+pub(crate) mod overlap;
 mod routes;
 pub(crate) mod shared;
 mod suspended;
@@ -13,6 +14,7 @@ use crate::{
     connection::Connection,
     subscriptions::{
         options::{InboxSwitch, SubscriptionOptions},
+        overlap::may_overlap_direct,
         routes::{Routes, folded_into},
         shared::{JoinOutcome, SharedGroups},
         suspended::SuspendedSubscriptions,
@@ -316,9 +318,14 @@ impl Subscriptions {
         let used_inbox = previous.map(|previous| session.reads_from_inbox(previous.matched_qos()));
         let uses_inbox = session.reads_from_inbox(options.qos);
         let changes_condition = previous.is_some_and(|previous| previous.condition != options.condition);
+        // A switch waits for every node. Without pattern routes, the SUBACK does so in any case.
+        let overlaps = || {
+            session.may_overlap_qos_0(filter)
+                && (!self.routes.scale_out.pattern_routes() || may_overlap_direct(&inner, session, filter))
+        };
         let inbox_switch = match used_inbox {
             Some(false) if uses_inbox => InboxSwitch::Upgrading,
-            _ if uses_inbox && (!has || changes_condition) && session.may_overlap_qos_0(filter) => InboxSwitch::Adding,
+            _ if uses_inbox && (!has || changes_condition) && overlaps() => InboxSwitch::Adding,
             _ => InboxSwitch::NotPending,
         };
         let path = PathChange {
