@@ -121,6 +121,7 @@ impl Broker {
             config,
             metrics,
             store,
+            scale_out,
             lease,
             admission,
             peers,
@@ -160,8 +161,16 @@ impl Broker {
         let events = Events::new(&resources, &session_events, &delivery, &shared, &inbox_writer);
         let access = AccessEnforcer::new(&resources, &session_events, &inboxes, &limits, &sessions);
         let share_cleanup = ShareCleanup::new(&resources, &inboxes);
-        let subscriber =
-            SubscribeHandler::new(&resources, &session_events, &inboxes, &limits, &sessions, &access, &share_cleanup);
+        let subscriber = SubscribeHandler::new(
+            &resources,
+            &session_events,
+            &inboxes,
+            &limits,
+            &sessions,
+            &access,
+            &share_cleanup,
+            &wills.catch_up,
+        );
         let server_subscriber = ServerSubscriber::new(&subscriber, &retained);
         let auto_subscriber = AutoSubscriber::new(&resources, catalog.watch(), &server_subscriber);
         let inbox_reader = InboxReader::new(&resources, &inboxes, &delivery, &sessions);

@@ -13,7 +13,7 @@ use crate::{
     subscriptions::Subscriptions,
     traces::TraceLog,
 };
-use rollcall_contracts::{Admission, LeaseGate, OwnerLinks, PeerPublisher, PresenceStore};
+use rollcall_contracts::{Admission, LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, ScaleOut};
 use std::sync::Arc;
 use tokio_util::task::TaskTracker;
 
@@ -22,6 +22,7 @@ pub(crate) struct Resources {
     pub(crate) session_limits: Arc<SessionLimits>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) store: Arc<dyn PresenceStore>,
+    pub(crate) scale_out: Arc<ScaleOut>,
     pub(crate) lease: Arc<dyn LeaseGate>,
     pub(crate) admission: Arc<dyn Admission>,
     pub(crate) peers: Arc<dyn PeerPublisher>,

@@ -79,6 +79,7 @@ pub use messages::retained_store::{RetainError, RetainedPage, RetainedPosition, 
 pub use messages::routes::{InboxRouteProgress, InboxRouteSink, RouteAnnouncer, RoutePropagation};
 pub use messages::session_links::SessionLinks;
 pub use messages::size::payload_and_property_bytes;
+pub use messages::will_order::{WillGuard, WillRecipients};
 pub use presence::feeds::{FeedBatch, FeedError, FeedMetadata, PresenceFeeds};
 pub use presence::queries::{
     ClientListQuery, ClientsPage, KnownClient, ListedClient, PresenceQueries, PresenceQueryResult,

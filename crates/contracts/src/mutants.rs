@@ -39,6 +39,18 @@ pub enum Mutant {
     FencesForgotten,
     /// The leader publishes a due will itself, in addition to the publish that the feed triggers.
     WillFiredByLeaderToo,
+    /// A CONNECT ignores the wills that its claim reports.
+    ReportedWillsIgnored,
+    /// A CONNECT does not wait for the nodes that have a subscriber for the previous will.
+    WillRecipientsNotFlushed,
+    /// A CONNECT does not wait for the node that retains or publishes the previous will.
+    WillPublisherNotFlushed,
+    /// A CONNECT waits until every node has read the previous will.
+    WillFlushedOnAllNodes,
+    /// A message is sent at once to a node that subscribed after its publisher's CONNECT.
+    LaterRecipientsNotFlushed,
+    /// A node adds a route before it has read the wills that are already due.
+    SubscribesBehindFeed,
     /// Due wills are never published.
     WillsForgotten,
     /// After a failed read, a feed reader reads its last entries again.

@@ -14,7 +14,7 @@ use futures_util::future::{Either, join_all};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rollcall_contracts::{
     EnqueueFuture, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks, PeerPublisher, PendingAcks,
-    RouteAnnouncer, RoutePropagation, UnservedGroup, mutants::Mutant,
+    RouteAnnouncer, RoutePropagation, UnservedGroup, WillGuard, WillRecipients, mutants::Mutant,
 };
 use rollcall_mesh::{EnqueueError, ItemOutcome, OutgoingStreams, PendingReceipt, StreamInitializer, StreamTransport};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
@@ -237,12 +237,18 @@ impl Forwarder {
         items: &EncodedMessage,
         id: u64,
         view: Option<u64>,
+        guard: Option<Arc<dyn WillGuard>>,
         (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<PendingReceipt>>),
     ) -> PendingAcks {
         if self.routes_changed_since(view) {
             let wanting = self.routes.remote.read().matching_routes(&message.topic, message.qos).nodes;
             for node in wanting {
                 if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
+                    if let Some(flushed) = guard.clone().and_then(|guard| guard.wait_for(&message.topic, vec![node]))
+                        && !flushed.await
+                    {
+                        continue;
+                    }
                     let part = NodeDelivery { id, ..NodeDelivery::plain() };
                     sent.push(self.send(node, items.item_for(&part)).await);
                     peers.push((node, part));
@@ -343,6 +349,10 @@ impl PeerPublisher for Forwarder {
         })
     }
 
+    fn will_recipients(&self, topic: &str, client_id: &ClientId) -> WillRecipients {
+        self.routes.remote.read().will_recipients(topic, client_id)
+    }
+
     fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination> {
         self.routes.remote.read().choose_next_destination(unserved)
     }
@@ -366,6 +376,15 @@ impl PeerPublisher for Forwarder {
     }
 
     fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> EnqueueFuture {
+        self.publish_guarded(message, spread, None)
+    }
+
+    fn publish_guarded(
+        self: Arc<Self>,
+        message: Arc<Message>,
+        spread: FanOut,
+        guard: Option<Arc<dyn WillGuard>>,
+    ) -> EnqueueFuture {
         if self.has_no_remote_targets(&spread) {
             return PendingAcks::none().into_ready();
         }
@@ -394,7 +413,7 @@ impl PeerPublisher for Forwarder {
             for (place, queued) in join_all(waited).await {
                 sent[place] = queued;
             }
-            self.send_to_new_routes(&message, &items, local.id, routes_version, (peers, sent)).await
+            self.send_to_new_routes(&message, &items, local.id, routes_version, guard, (peers, sent)).await
         }))
     }
 

@@ -4,7 +4,7 @@
 //! peer is live. A node that starts a new incarnation invalidates the routes it received earlier, because peers did not
 //! wait for its acknowledgements while it was considered dead.
 
-use rollcall_contracts::{FanOut, NodeDelivery, UnservedGroup};
+use rollcall_contracts::{FanOut, NodeDelivery, UnservedGroup, WillRecipients};
 use rollcall_inbox::{MemberChoice, Recipients};
 use rollcall_mesh::ItemOutcome;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart};
@@ -193,6 +193,19 @@ impl RemoteRoutes {
 
     pub(crate) fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
         self.routes.matching_routes(topic, qos)
+    }
+
+    pub(crate) fn will_recipients(&self, topic: &str, client_id: &ClientId) -> WillRecipients {
+        // Every route of a node matches QoS 0, and every route of an inbox group matches QoS 1.
+        let direct = self.routes.matching_routes_unresolved(topic, QoS::AtMostOnce);
+        let queued = self.routes.matching_routes_unresolved(topic, QoS::AtLeastOnce);
+        let of_others = direct.patterns.into_iter().filter(|pattern| pattern.client_id != *client_id);
+        let conditional = queued.inbox_conditions.into_keys().map(|(group, _)| group);
+        WillRecipients {
+            nodes: of_others.flat_map(|pattern| pattern.nodes).chain(direct.nodes).collect(),
+            inboxes: conditional.chain(queued.inboxes).collect(),
+            pattern_inboxes: queued.patterns.into_iter().map(|pattern| (pattern.client_id, pattern.inboxes)).collect(),
+        }
     }
 
     /// Selects a node or inbox group that has not been tried yet, for a shared-subscription message that could not be

@@ -37,7 +37,7 @@ use crate::{
     overload::OverloadControl,
     resources::Resources,
     sessions::{SessionRequest, Sessions},
-    wills::{Wills, reconnect::PreviousWills},
+    wills::Wills,
 };
 use rollcall_contracts::{
     Account, Admission, ClaimError, ClaimGranted, LeaseGate, PresenceStore, RejectionReason, UnservedGroup, trace,
@@ -267,7 +267,7 @@ impl Connector {
             .claim(&client_id, || self.claim_details(&request, &account, peer))
             .await
             .map_err(refusal_for_claim_error)?;
-        let previous_wills = PreviousWills::new(&client_id, granted.epoch, request.will.as_ref());
+        let previous_wills = self.wills.previous_wills(&client_id, &granted, request.will.as_ref());
         drop(request);
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
@@ -296,6 +296,7 @@ impl Connector {
         };
         // Waiting for a will uses no CPU, so the next CONNECT may start.
         committed.notify_one();
+        let will_guard = previous_wills.guard();
         let late_wills = self.wills.wait_before_connack(previous_wills, &granted).await;
         fresh.mark_attached();
         // There is no await from here on, so dropping the future cannot leak the claim.
@@ -328,6 +329,7 @@ impl Connector {
                 self.lease.clone(),
                 self.metrics.clone(),
             )
+            .with_will_guard(will_guard)
             .with_read_checks(checks_reads.then(|| self.read_checks.clone())),
         );
         let displaced = match turn.register(&connection, self.limits.connections_max()) {

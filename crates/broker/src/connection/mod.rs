@@ -24,7 +24,7 @@ use crate::{
 };
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, LeaseGate, mutants::Mutant};
+use rollcall_contracts::{Account, LeaseGate, WillGuard, mutants::Mutant};
 use rollcall_session::{CloseReason, Outgoing, OutgoingPublish, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol};
 use std::{
@@ -73,6 +73,7 @@ pub struct Connection {
     may_expire: AtomicBool,
     /// Set if the client's permission is checked for each message.
     read_checks: Option<Arc<ReadChecks>>,
+    will_guard: Option<Arc<dyn WillGuard>>,
     lease: Arc<dyn LeaseGate>,
     metrics: Arc<Metrics>,
 }
@@ -123,9 +124,20 @@ impl Connection {
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
             read_checks: None,
+            will_guard: None,
             lease,
             metrics,
         }
+    }
+
+    pub(crate) fn with_will_guard(mut self, guard: Option<Arc<dyn WillGuard>>) -> Self {
+        self.will_guard = guard;
+        self
+    }
+
+    /// Returns the guard that this connection's messages must pass, while the client has a recent will.
+    pub(crate) fn will_guard(&self) -> Option<Arc<dyn WillGuard>> {
+        self.will_guard.as_ref().filter(|guard| guard.is_active()).cloned()
     }
 
     #[must_use]

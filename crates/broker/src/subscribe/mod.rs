@@ -38,10 +38,11 @@ use crate::{
     subscriptions::{
         AddSubscriptionError, AddedSubscription, GrantedSubscription, PathChange, SubscriptionLimits, Subscriptions,
     },
+    wills::catch_up::FeedCatchUp,
 };
 use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, RateLimitedPacket, RefusedAction, SubscriptionChange};
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
-use rollcall_types::Subscription;
+use rollcall_types::{IdPattern, Subscription};
 use std::{num::NonZeroU32, sync::Arc};
 use tokio_util::task::TaskTracker;
 
@@ -67,6 +68,7 @@ pub struct SubscribeHandler {
     sessions: Arc<Sessions>,
     access: Arc<AccessEnforcer>,
     share_cleanup: Arc<ShareCleanup>,
+    feed_catch_up: Arc<FeedCatchUp>,
     refusals: Arc<RefusalLog>,
     filter_warnings: FilterWarnings,
     /// Queues the MQTT 3 clients whose UNSUBSCRIBE waits for quota.
@@ -75,6 +77,7 @@ pub struct SubscribeHandler {
 }
 
 impl SubscribeHandler {
+    #[allow(clippy::too_many_arguments)]
     pub(crate) fn new(
         resources: &Resources,
         session_events: &Arc<SessionEvents>,
@@ -83,6 +86,7 @@ impl SubscribeHandler {
         sessions: &Arc<Sessions>,
         access: &Arc<AccessEnforcer>,
         share_cleanup: &Arc<ShareCleanup>,
+        feed_catch_up: &Arc<FeedCatchUp>,
     ) -> Arc<Self> {
         Arc::new(SubscribeHandler {
             config: resources.config.clone(),
@@ -98,6 +102,7 @@ impl SubscribeHandler {
             sessions: sessions.clone(),
             access: access.clone(),
             share_cleanup: share_cleanup.clone(),
+            feed_catch_up: feed_catch_up.clone(),
             refusals: resources.refusals.clone(),
             filter_warnings: FilterWarnings::default(),
             rate_waiters: tokio::sync::Mutex::default(),
@@ -169,13 +174,18 @@ impl SubscribeHandler {
         let path_change = self.prepare_path_change(&connection.session, changes);
         let steps: Vec<_> =
             self.prepare_condition_change(connection, &requests).into_iter().chain(path_change).collect();
-        if joined.is_empty() && steps.is_empty() {
+        let must_catch_up =
+            self.feed_catch_up.is_needed() && requests.iter().any(|one| self.may_match_old_will(connection, one));
+        if joined.is_empty() && steps.is_empty() && !must_catch_up {
             return self.add_subscriptions(connection, user, &requests);
         }
         let (this, connection, user) = (self.clone(), connection.clone(), user.to_vec());
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
             if !joined.is_empty() {
                 this.share_cleanup.wait_until_done(&connection, &joined).await;
+            }
+            if must_catch_up {
+                this.feed_catch_up.clone().run().await;
             }
             for step in steps {
                 if !step.await {
@@ -185,6 +195,16 @@ impl SubscribeHandler {
             }
             this.add_subscriptions(&connection, &user, &requests).results().await
         })))
+    }
+
+    /// Returns true if the request adds a route for other clients' wills. A filter with the client's own id is exempt,
+    /// so that a device's SUBSCRIBE does not involve every partition.
+    fn may_match_old_will(&self, connection: &Connection, request: &SubscribeRequest) -> bool {
+        let filter = &request.subscription.filter;
+        request.refusal.is_none()
+            && !filter.starts_with('$')
+            && IdPattern::of(connection.client_id.as_str(), filter).is_none()
+            && !self.subscriptions.route_announcer().is_some_and(|routes| routes.is_acknowledged(filter, None))
     }
 
     /// Returns the result that rejects the condition, if any.

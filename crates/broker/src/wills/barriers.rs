@@ -26,7 +26,7 @@ impl Wills {
             return;
         }
         for attempt in 0..MARKER_ATTEMPTS_MAX {
-            if self.try_ordering_marker(topic, qos).await {
+            if self.try_ordering_marker(client_id, topic, qos).await {
                 return;
             }
             tokio::time::sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt)).await;
@@ -34,12 +34,11 @@ impl Wills {
     }
 
     /// Returns false if a node has rejected the marker, because the will could still be overtaken there.
-    async fn try_ordering_marker(&self, topic: &str, qos: QoS) -> bool {
+    async fn try_ordering_marker(&self, client_id: &ClientId, topic: &str, qos: QoS) -> bool {
         let marker = marker_for(topic, qos);
         let is_ordered_here = self.delivery.place_barriers(&marker);
-        let subscribed = self.peers.plan_fan_out(topic, QoS::AtMostOnce, 0, &IgnoreConditions).peers;
-        let nodes = subscribed.into_iter().filter(|(_, part)| part.plain);
-        let peers = nodes.map(|(node, _)| (node, NodeDelivery::none())).collect();
+        let nodes = self.peers.will_recipients(topic, client_id).nodes;
+        let peers = nodes.into_iter().map(|node| (node, NodeDelivery::none())).collect();
         let spread = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
         let acks = self.peers.clone().publish(Arc::new(marker), spread).await.acks.await;
         is_ordered_here && !acks.rejected

@@ -2,6 +2,8 @@
 //! Inbox groups also copy it from the feed into their inboxes.
 
 pub(crate) mod barriers;
+pub(crate) mod catch_up;
+mod guard;
 mod in_flight;
 pub(crate) mod pending;
 pub(crate) mod permission;
@@ -26,13 +28,14 @@ use crate::{
     retained::Retained,
     sessions::claim_updates::ClaimTracker,
     wills::{
+        catch_up::FeedCatchUp,
         in_flight::InFlightWills,
         pending::{IngestOffsets, PendingWills},
         progress::WillProgress,
     },
 };
 use rollcall_contracts::{
-    Admission, FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup,
+    Admission, FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, ScaleOut, UnservedGroup,
 };
 use rollcall_inbox::{Publish, counted_bytes};
 use rollcall_routing::hash_of_client;
@@ -64,7 +67,9 @@ pub struct Wills {
     ingested: IngestOffsets,
     remote_takeovers: PendingWills,
     pending: PendingWills,
-    progress: WillProgress,
+    progress: Arc<WillProgress>,
+    scale_out: Arc<ScaleOut>,
+    pub(crate) catch_up: Arc<FeedCatchUp>,
 }
 
 impl Wills {
@@ -77,6 +82,8 @@ impl Wills {
         retained: &Arc<Retained>,
         publisher: &Arc<Publisher>,
     ) -> Arc<Self> {
+        let (store, scale_out) = (&resources.store, &resources.scale_out);
+        let progress = Arc::new(WillProgress::new(resources.peer_client.clone(), store.clone()));
         Arc::new(Wills {
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
@@ -97,7 +104,9 @@ impl Wills {
             ingested: IngestOffsets::default(),
             remote_takeovers: PendingWills::default(),
             pending: PendingWills::default(),
-            progress: WillProgress::new(resources.peer_client.clone()),
+            catch_up: Arc::new(FeedCatchUp::new(store.clone(), scale_out.clone(), progress.clone())),
+            progress,
+            scale_out: scale_out.clone(),
         })
     }
 

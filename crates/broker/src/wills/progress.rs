@@ -11,7 +11,8 @@ use crate::{
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_types::{ClientId, FeedPosition, PartitionId};
+use rollcall_contracts::{PresenceStore, ScaleOut};
+use rollcall_types::{ClientId, FeedPosition, NodeId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, Semaphore, watch},
@@ -33,19 +34,30 @@ struct PartitionProgress {
     latest_due: Mutex<FeedPosition>,
     /// The other nodes have delivered all wills up to this position.
     flushed: Watermark,
+    /// The same for single nodes.
+    flushed_by_node: Mutex<BTreeMap<NodeId, Arc<Watermark>>>,
+}
+
+impl PartitionProgress {
+    fn advance_due(&self, position: FeedPosition) {
+        let mut latest = self.latest_due.lock();
+        *latest = position.max(*latest);
+    }
 }
 
 pub(super) struct WillProgress {
     peers: PeerClient,
+    store: Arc<dyn PresenceStore>,
     will_due: Notify,
     single_requests: Semaphore,
     partitions: Mutex<BTreeMap<PartitionId, Arc<PartitionProgress>>>,
 }
 
 impl WillProgress {
-    pub(super) fn new(peers: PeerClient) -> Self {
+    pub(super) fn new(peers: PeerClient, store: Arc<dyn PresenceStore>) -> Self {
         WillProgress {
             peers,
+            store,
             will_due: Notify::new(),
             single_requests: Semaphore::new(SINGLE_REQUESTS_MAX),
             partitions: Mutex::default(),
@@ -61,61 +73,98 @@ impl WillProgress {
     }
 
     pub(super) fn record_due(&self, partition: PartitionId, position: FeedPosition) {
-        *self.of(partition).latest_due.lock() = position;
+        self.of(partition).advance_due(position);
         self.will_due.notify_one();
     }
 
     /// Waits until this node has delivered the will at this position. The caller sets the timeout.
     pub(super) async fn wait_for_local(&self, partition: PartitionId, position: FeedPosition) {
         let mut read = self.of(partition).read.subscribe();
+        if *read.borrow() <= position {
+            self.store.request_feed(partition, position);
+        }
         // The sender is never dropped.
         let _ = read.wait_for(|read| *read > position).await;
     }
 
     /// Waits until all other live nodes have delivered and retained the will. The caller sets the timeout.
     pub(super) async fn wait_for_peers(&self, client_id: &ClientId, will: &DueWill) {
-        let (partition, through) = (will.partition, will.position);
+        self.wait_for(None, (will.partition, will.position), client_id, &will.topic).await;
+    }
+
+    /// Like [`Self::wait_for_peers`], for these nodes only.
+    pub(super) async fn wait_for_nodes(
+        &self,
+        nodes: &[NodeId],
+        will: (PartitionId, FeedPosition),
+        client_id: &ClientId,
+        topic: &str,
+    ) {
+        // This node's feed may have skipped the will. The next shared request must cover it.
+        self.of(will.0).advance_due(will.1);
+        let waits: Vec<_> = nodes.iter().map(|node| self.wait_for(Some(*node), will, client_id, topic)).collect();
+        join_all(waits).await;
+    }
+
+    pub(super) fn is_flushed(&self, node: NodeId, partition: PartitionId, position: FeedPosition) -> bool {
+        self.of(partition).flushed_by_node.lock().get(&node).is_some_and(|flushed| flushed.has_reached(position))
+    }
+
+    /// Waits for one other node, or for all of them.
+    async fn wait_for(
+        &self,
+        only: Option<NodeId>,
+        (partition, through): (PartitionId, FeedPosition),
+        client_id: &ClientId,
+        topic: &str,
+    ) {
         // The shared request also waits for other clients' wills, which may need a group that has no quorum.
         let single = async {
             loop {
                 sleep(FLUSH_TIMEOUT).await;
                 let _permit = self.single_requests.acquire().await;
-                let (client_id, topic) = (client_id.clone(), will.topic.to_string());
-                if self.request_flush(PeerRequest::FlushWill { partition, through, client_id, topic }).await {
+                let (client_id, topic) = (client_id.clone(), topic.to_owned());
+                if self.request_flush(only, PeerRequest::FlushWill { partition, through, client_id, topic }).await {
                     break;
                 }
             }
         };
         tokio::select! {
             biased;
-            () = self.flush_peers(partition, through) => {}
+            () = self.flush_peers(only, partition, through) => {}
             () = single => {}
         }
     }
 
-    pub(super) async fn confirm_continuously(&self) {
+    /// Returns when feeds become filtered, because only the nodes that a reconnect needs are flushed from then on.
+    pub(super) async fn confirm_continuously(&self, scale_out: &ScaleOut) {
         loop {
             self.will_due.notified().await;
             sleep(CONFIRM_DELAY).await;
+            if scale_out.has_filtered_feeds() {
+                return;
+            }
             let due: Vec<_> = self.partitions.lock().iter().map(|(id, one)| (*id, *one.latest_due.lock())).collect();
-            let flushes = join_all(due.into_iter().map(|(partition, through)| self.flush_peers(partition, through)));
+            let flushes =
+                join_all(due.into_iter().map(|(partition, through)| self.flush_peers(None, partition, through)));
             if timeout(FLUSH_TIMEOUT, flushes).await.is_err() {
                 self.will_due.notify_one();
             }
         }
     }
 
-    async fn flush_peers(&self, partition: PartitionId, position: FeedPosition) {
+    async fn flush_peers(&self, only: Option<NodeId>, partition: PartitionId, position: FeedPosition) {
         let progress = self.of(partition);
         let flush = || async {
             let through = position.max(*progress.latest_due.lock());
-            self.request_flush(PeerRequest::FlushWills { partition, through }).await.then_some(through)
+            self.request_flush(only, PeerRequest::FlushWills { partition, through }).await.then_some(through)
         };
-        progress.flushed.wait_for(position, RETRY_DELAY, flush).await;
+        let of_node = only.map(|node| Arc::clone(progress.flushed_by_node.lock().entry(node).or_default()));
+        of_node.as_deref().unwrap_or(&progress.flushed).wait_for(position, RETRY_DELAY, flush).await;
     }
 
-    /// Returns true if every other node has confirmed the request or is no longer live.
-    async fn request_flush(&self, request: PeerRequest) -> bool {
+    /// Returns true if each addressed node has confirmed the request or is no longer live.
+    async fn request_flush(&self, only: Option<NodeId>, request: PeerRequest) -> bool {
         let (Some(links), request) = (self.peers.links.as_deref(), &request) else { return true };
         let confirms = |node| async move {
             match call_peer(links, node, request, FLUSH_TIMEOUT).await {
@@ -125,6 +174,8 @@ impl WillProgress {
                 PeerCallResult::NoReply => !links.live_peers().contains(&node),
             }
         };
-        !join_all(links.live_peers().into_iter().map(confirms)).await.contains(&false)
+        let mut nodes = links.live_peers();
+        nodes.retain(|node| only.is_none_or(|only| only == *node));
+        !join_all(nodes.into_iter().map(confirms)).await.contains(&false)
     }
 }

@@ -5,16 +5,23 @@
 //! delivers all other due wills to its own subscribers (`wills/mod.rs`), and inbox groups copy them from the feed. The
 //! CONNACK waits briefly for all of these, and then the client's publishes do. No timeout lets a message on the will's
 //! topic pass.
+//!
+//! A node that reads whole feeds remembers the due wills, and waits for all nodes. With filtered feeds, the claim reports
+//! the wills, and only the nodes involved in them are awaited; `wills/guard.rs` and `wills/catch_up.rs` cover the others.
 
 use crate::{
     publish::origin::ConnectionlessOrigin,
-    wills::{Wills, pending::DueWill, progress::FLUSH_TIMEOUT},
+    wills::{
+        Wills,
+        guard::FlushGuard,
+        pending::{DueWill, PendingWills},
+        progress::FLUSH_TIMEOUT,
+    },
 };
-use futures_util::future::BoxFuture;
-use rollcall_contracts::ClaimGranted;
-use rollcall_presence::FeedEntry;
-use rollcall_routing::IgnoreConditions;
-use rollcall_types::{ClientId, Epoch, FeedPosition, Incarnation, Message, PartitionId, QoS, Will};
+use futures_util::future::{BoxFuture, join_all};
+use rollcall_contracts::{ClaimGranted, WillGuard, WillRecipients, mutants::Mutant};
+use rollcall_presence::{ClaimHistory, FeedEntry, PreviousWill};
+use rollcall_types::{ClientId, Epoch, FeedPosition, Incarnation, Message, NodeId, PartitionId, QoS, Will};
 use std::{
     sync::{
         Arc,
@@ -28,9 +35,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 const CONNACK_DELAY_MAX: Duration = Duration::from_secs(2);
 /// How long after the claim messages on other topics wait. It outlasts a failed node's default lease, but a group without
 /// a quorum must not stop messages that do not need it.
-const OTHER_TOPICS_DELAY_MAX: Duration = Duration::from_secs(10);
+pub(super) const OTHER_TOPICS_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The connection is closed if a PUBLISH on the will's topic has waited this long.
-const PUBLISH_DELAY_MAX: Duration = Duration::from_secs(30);
+pub(super) const PUBLISH_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a request about a single will waits. It is short, because few such requests run at one time.
 const SINGLE_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 const ROUTES_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -41,24 +48,52 @@ pub(crate) struct PreviousWills {
     epoch: Epoch,
     /// The topic and QoS of the new connection's will.
     own_will: Option<(Arc<str>, QoS)>,
+    /// `None` if the wills must be found in the feed.
+    reported: Option<ReportedWills>,
     claimed_at: Instant,
     are_published: AtomicBool,
 }
 
+/// The wills that a claim has reported.
+struct ReportedWills {
+    partition: PartitionId,
+    history: Arc<ClaimHistory>,
+    guard: Option<Arc<FlushGuard>>,
+    resumes_session: bool,
+}
+
 impl PreviousWills {
-    pub(crate) fn new(client_id: &ClientId, epoch: Epoch, own_will: Option<&Will>) -> Self {
-        let own_will = own_will.map(|will| (will.message.topic.as_str().into(), will.message.qos));
-        PreviousWills {
-            client_id: client_id.clone(),
-            epoch,
-            own_will,
-            claimed_at: Instant::now(),
-            are_published: AtomicBool::new(false),
-        }
+    pub(crate) fn guard(&self) -> Option<Arc<dyn WillGuard>> {
+        let guard: Arc<FlushGuard> = self.reported.as_ref()?.guard.clone()?;
+        Some(guard)
     }
 }
 
 impl Wills {
+    pub(crate) fn previous_wills(
+        &self,
+        client_id: &ClientId,
+        granted: &ClaimGranted,
+        own_will: Option<&Will>,
+    ) -> PreviousWills {
+        let history = granted.history.clone().filter(|_| self.scale_out.has_filtered_feeds());
+        let reported = history.and_then(|history| {
+            let history = if Mutant::ReportedWillsIgnored.is_on() { Arc::default() } else { history };
+            let partition = self.store.local_claim_info(client_id, granted.epoch)?.partition;
+            let guard = FlushGuard::new(&self.progress, client_id, partition, &history);
+            let resumes_session = granted.session != Some(granted.epoch);
+            Some(ReportedWills { partition, history, guard, resumes_session })
+        });
+        PreviousWills {
+            client_id: client_id.clone(),
+            epoch: granted.epoch,
+            own_will: own_will.map(|will| (will.message.topic.as_str().into(), will.message.qos)),
+            reported,
+            claimed_at: Instant::now(),
+            are_published: AtomicBool::new(false),
+        }
+    }
+
     /// Publishes the due will of a connection that a claim of this node has taken over. Call it before the feed
     /// delivers that claim.
     pub fn publish_after_takeover(
@@ -85,14 +120,22 @@ impl Wills {
     /// Records a will that became due without a takeover, so that the client's next CONNECT can wait for it. Never
     /// blocks.
     pub fn record_due(&self, partition: PartitionId, entry: &FeedEntry, will: &Message) {
-        self.progress.record_due(partition, entry.position);
-        self.pending.record(&entry.client_id, due_will(partition, entry, will));
+        self.record_in(&self.pending, partition, entry, will);
     }
 
     /// Records a will that another node publishes after a takeover. The client may leave that node before it is done.
     pub fn record_remote_takeover(&self, partition: PartitionId, entry: &FeedEntry, will: &Message) {
+        self.record_in(&self.remote_takeovers, partition, entry, will);
+    }
+
+    fn record_in(&self, wills: &PendingWills, partition: PartitionId, entry: &FeedEntry, will: &Message) {
         self.progress.record_due(partition, entry.position);
-        self.remote_takeovers.record(&entry.client_id, due_will(partition, entry, will));
+        if self.scale_out.has_filtered_feeds() {
+            // Only a CONNECT that was in flight when feeds became filtered still needs this.
+            wills.record_untracked(partition, entry.position);
+        } else {
+            wills.record(&entry.client_id, due_will(partition, entry, will));
+        }
     }
 
     /// Records that this node has not read the feed up to this position, as after a start. Other nodes and inbox groups
@@ -112,7 +155,7 @@ impl Wills {
     /// Has the other nodes confirm due wills, for as long as it is polled. Most reconnects then need no request, and do
     /// not wait for a node that has failed since.
     pub async fn confirm_deliveries(&self) {
-        self.progress.confirm_continuously().await;
+        self.progress.confirm_continuously(&self.scale_out).await;
     }
 
     /// Waits until this node has delivered and retained the wills up to this position. Returns false on timeout.
@@ -147,11 +190,16 @@ impl Wills {
         wills: PreviousWills,
         granted: &ClaimGranted,
     ) -> Option<Arc<PreviousWills>> {
-        // Only the feed shows whether a closed connection had a will. A client without one does not wait to find out.
-        let may_be_due = wills.own_will.is_some()
-            || granted.displaced.is_some()
-            || self.in_flight.contains(&wills.client_id)
-            || [&self.pending, &self.remote_takeovers].iter().any(|due| due.latest(&wills.client_id).is_some());
+        let may_be_due = match &wills.reported {
+            Some(ReportedWills { history, .. }) => !history.wills.is_empty() || history.unlisted_through.is_some(),
+            // Only the feed shows whether a closed connection had a will. A client without one does not wait for it.
+            None => {
+                wills.own_will.is_some()
+                    || granted.displaced.is_some()
+                    || [&self.pending, &self.remote_takeovers].iter().any(|due| due.latest(&wills.client_id).is_some())
+            }
+        };
+        let may_be_due = may_be_due || self.in_flight.contains(&wills.client_id);
         // Boxed, because most CONNECTs do not need this future.
         let is_late =
             may_be_due && timeout(CONNACK_DELAY_MAX, Box::pin(self.wait_until_published(&wills))).await.is_err();
@@ -168,12 +216,16 @@ impl Wills {
             return None;
         }
         let is_will_topic = wills.own_will.as_ref().is_some_and(|(own, _)| &**own == topic)
+            || wills.reported.iter().flat_map(|reported| &reported.history.wills).any(|will| will.topic == topic)
             || [&self.pending, &self.remote_takeovers]
                 .iter()
                 .any(|due| due.latest(&wills.client_id).is_some_and(|will| &*will.topic == topic));
         let now = Instant::now();
         let deadline = if is_will_topic { now + PUBLISH_DELAY_MAX } else { wills.claimed_at + OTHER_TOPICS_DELAY_MAX };
         if deadline <= now {
+            if let Some(guard) = wills.reported.as_ref().and_then(|reported| reported.guard.as_ref()) {
+                guard.let_other_topics_pass();
+            }
             return None;
         }
         let (this, wills) = (Arc::clone(self), Arc::clone(wills));
@@ -184,7 +236,71 @@ impl Wills {
         }))
     }
 
-    async fn wait_until_published(&self, PreviousWills { client_id, epoch, own_will, .. }: &PreviousWills) {
+    async fn wait_until_published(&self, wills: &PreviousWills) {
+        let Some(reported) = &wills.reported else { return self.wait_for_wills_in_feed(wills).await };
+        let (client_id, history) = (&wills.client_id, &reported.history);
+        let waits: Vec<_> =
+            history.wills.iter().map(|will| self.wait_for_reported(client_id, reported, will)).collect();
+        join_all(waits).await;
+        if let Some(position) = history.unlisted_through {
+            self.wait_for_unlisted(wills, reported.partition, position).await;
+        }
+        self.in_flight.wait_for(client_id).await;
+        // Only now has the responsible node dispatched the wills to the shared subscriptions.
+        for will in &history.wills {
+            self.send_marker_to_members(client_id, &will.topic, will.qos).await;
+        }
+    }
+
+    async fn wait_for_reported(&self, client_id: &ClientId, reported: &ReportedWills, will: &PreviousWill) {
+        let (partition, position) = (reported.partition, will.position);
+        let nodes = self.nodes_to_flush(client_id, partition, will);
+        let in_inboxes = async {
+            if will.publisher.is_none() {
+                let due = DueWill { partition, position, topic: will.topic.as_str().into(), qos: will.qos };
+                self.wait_for_inboxes(client_id, &due, reported.resumes_session).await;
+            }
+        };
+        let on_peers = self.progress.wait_for_nodes(&nodes, (partition, position), client_id, &will.topic);
+        tokio::join!(self.progress.wait_for_local(partition, position), on_peers, in_inboxes);
+        if let Some(guard) = &reported.guard {
+            guard.record_flushed(&nodes, position);
+        }
+    }
+
+    /// Returns the nodes that may still be delivering the will. The list may include this node.
+    fn nodes_to_flush(&self, client_id: &ClientId, partition: PartitionId, will: &PreviousWill) -> Vec<NodeId> {
+        let mut nodes = match will.publisher {
+            _ if Mutant::WillFlushedOnAllNodes.is_on() => {
+                self.peer_client.links.iter().flat_map(|links| links.live_peers()).collect()
+            }
+            _ if Mutant::WillPublisherNotFlushed.is_on() => Vec::new(),
+            Some(publisher) => vec![publisher],
+            // The partition's leader retains the will and dispatches it to the shared subscriptions.
+            None if will.is_recent => self.store.replicas_of(partition),
+            None => Vec::new(),
+        };
+        if will.publisher.is_none() && !Mutant::WillRecipientsNotFlushed.is_on() {
+            nodes.extend(self.peers.will_recipients(&will.topic, client_id).nodes);
+        }
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
+
+    /// Waits for all nodes, because the recipients are unknown. For inboxes, the wills are assumed to look like the new
+    /// connection's will.
+    async fn wait_for_unlisted(&self, wills: &PreviousWills, partition: PartitionId, position: FeedPosition) {
+        let client_id = &wills.client_id;
+        let (topic, qos) = wills.own_will.clone().unwrap_or_else(|| (Arc::from(""), QoS::AtMostOnce));
+        let will = DueWill { partition, position, topic, qos };
+        self.progress.wait_for_local(partition, position).await;
+        tokio::join!(self.progress.wait_for_peers(client_id, &will), self.wait_for_inboxes(client_id, &will, true));
+        self.in_flight.wait_for(client_id).await;
+        self.send_marker_to_members(client_id, &will.topic, qos).await;
+    }
+
+    async fn wait_for_wills_in_feed(&self, PreviousWills { client_id, epoch, own_will, .. }: &PreviousWills) {
         let partition = self.store.local_claim_info(client_id, *epoch).map(|claim| claim.partition);
         // The feed delivers the previous connection's will before the new claim, so wait for the claim first.
         if let Some(partition) = partition {
@@ -203,7 +319,7 @@ impl Wills {
         }
         let due = self.pending.latest_possible(client_id, assumed.as_ref());
         if let Some(will) = &due {
-            tokio::join!(self.progress.wait_for_peers(client_id, will), self.wait_for_inboxes(client_id, will));
+            tokio::join!(self.progress.wait_for_peers(client_id, will), self.wait_for_inboxes(client_id, will, true));
         }
         self.in_flight.wait_for(client_id).await;
         // Only now has the responsible node dispatched the wills to the shared subscriptions.
@@ -212,7 +328,7 @@ impl Wills {
         }
     }
 
-    async fn wait_for_inboxes(&self, client_id: &ClientId, will: &DueWill) {
+    async fn wait_for_inboxes(&self, client_id: &ClientId, will: &DueWill, may_resume: bool) {
         let Some(log) = self.inboxes.bootstrapped_log().filter(|_| will.qos > QoS::AtMostOnce) else { return };
         // A node that has just started does not know yet which groups have subscribers.
         while let Some(known) = self.peers.inbox_routes_pending()
@@ -220,10 +336,16 @@ impl Wills {
         {
             tokio::time::sleep(ROUTES_RETRY_DELAY).await;
         }
-        for (group, to) in self.peers.plan_event_fan_out(&will.topic, client_id, &IgnoreConditions).inboxes {
-            if to.plain {
-                self.ingested.wait_for(log.as_ref(), group, will).await;
+        let WillRecipients { mut inboxes, pattern_inboxes, .. } = self.peers.will_recipients(&will.topic, client_id);
+        for (subscriber, announcers) in pattern_inboxes {
+            // A new session has no subscription yet, and a group without a subscriber commits its offset late.
+            if subscriber == *client_id && !may_resume {
+                continue;
             }
+            inboxes.extend(announcers.into_iter().find(|group| *group == log.group_of(&subscriber)));
+        }
+        for group in inboxes {
+            self.ingested.wait_for(log.as_ref(), group, will).await;
         }
         self.send_ordering_marker(client_id, &will.topic, QoS::AtLeastOnce).await;
     }

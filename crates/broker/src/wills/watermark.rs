@@ -14,6 +14,10 @@ pub(super) struct Watermark {
 }
 
 impl Watermark {
+    pub(super) fn has_reached(&self, position: FeedPosition) -> bool {
+        *self.reached.borrow() >= Some(position)
+    }
+
     /// Repeats `request` until the position is reached. The caller sets the timeout.
     pub(super) async fn wait_for<F>(&self, position: FeedPosition, retry_delay: Duration, request: impl Fn() -> F)
     where

@@ -9,3 +9,4 @@ pub(crate) mod retained_store;
 pub(crate) mod routes;
 pub(crate) mod session_links;
 pub(crate) mod size;
+pub(crate) mod will_order;

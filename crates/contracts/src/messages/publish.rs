@@ -1,10 +1,10 @@
 //! Interfaces for forwarding messages between the brokers of different nodes.
 
-use crate::{CallError, KeepAliveError, RoutePropagation};
+use crate::{CallError, KeepAliveError, RoutePropagation, WillGuard, WillRecipients};
 use async_trait::async_trait;
 use futures_util::future::{Either, Ready, ready};
 use rollcall_inbox::Recipients;
-use rollcall_routing::ConditionCheck;
+use rollcall_routing::{ConditionCheck, IgnoreConditions};
 use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, Message, NodeId, NodeName, QoS};
 use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
@@ -129,6 +129,18 @@ pub trait PeerPublisher: Send + Sync + 'static {
     /// in order.
     fn plan_event_fan_out(&self, topic: &str, about: &ClientId, check: &dyn ConditionCheck) -> FanOut;
 
+    /// Returns the destinations of this client's will, ignoring conditions. A node's pattern route does not count if the
+    /// topic names the client itself, whose subscriptions end with its connection.
+    fn will_recipients(&self, topic: &str, client_id: &ClientId) -> WillRecipients {
+        let peers = self.plan_fan_out(topic, QoS::AtMostOnce, 0, &IgnoreConditions).peers;
+        let inboxes = self.plan_event_fan_out(topic, client_id, &IgnoreConditions).inboxes;
+        WillRecipients {
+            nodes: peers.into_iter().filter(|(_, part)| part.plain).map(|(node, _)| node).collect(),
+            inboxes: inboxes.into_iter().filter(|(_, to)| to.plain).map(|(group, _)| group).collect(),
+            pattern_inboxes: Vec::new(),
+        }
+    }
+
     /// Chooses another node or inbox group for a QoS 1 or 2 message that no member of a shared subscription accepted;
     /// `None` if all have been tried.
     fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination>;
@@ -151,6 +163,16 @@ pub trait PeerPublisher: Send + Sync + 'static {
     /// it before sending the publisher's next message. The caller acknowledges the message once [`PendingAcks::acks`]
     /// resolves.
     fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> EnqueueFuture;
+
+    /// Like [`publish`](PeerPublisher::publish), but a peer that subscribed in the meantime must pass the guard first.
+    fn publish_guarded(
+        self: Arc<Self>,
+        message: Arc<Message>,
+        spread: FanOut,
+        _guard: Option<Arc<dyn WillGuard>>,
+    ) -> EnqueueFuture {
+        self.publish(message, spread)
+    }
 
     /// Returns true if the fan-out includes no other node and no node has subscribed since it was computed. The caller
     /// can then skip [`publish`](PeerPublisher::publish).

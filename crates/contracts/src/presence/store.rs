@@ -3,7 +3,9 @@
 use crate::RoutePropagation;
 use async_trait::async_trait;
 use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, ReplacedClaim};
-use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeName, PartitionId};
+use rollcall_types::{
+    ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeId, NodeName, PartitionId,
+};
 use std::{pin::Pin, sync::Arc, time::Instant};
 
 /// Commits claims and releases, and runs linearizable status queries, from any node.
@@ -63,6 +65,20 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// Returns the locally known details of one of this node's claims; `None` if the cluster is not formed yet.
     fn local_claim_info(&self, _client_id: &ClientId, _epoch: Epoch) -> Option<LocalClaimInfo> {
         None
+    }
+
+    fn partition_count(&self) -> u16 {
+        0
+    }
+
+    /// Returns the nodes that may lead the partition, including those that it is moving away from.
+    fn replicas_of(&self, _partition: PartitionId) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Returns a log index that covers everything that the partition committed before the call.
+    async fn read_point(&self, _partition: PartitionId) -> Result<LogIndex, StatusError> {
+        Err(StatusError::NotReady)
     }
 
     /// Makes this node read the feed past a committed position now. A filtered feed otherwise reports its progress

@@ -23,7 +23,7 @@ use rollcall_contracts::{
     RoutePropagation, StatusError, StatusReceiver, trace,
 };
 use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim, WILL_OWNER_FORMAT_VERSION};
-use rollcall_types::{ClientId, DisconnectReason, Epoch, FeedPosition, Owner, PartitionId};
+use rollcall_types::{ClientId, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeId, Owner, PartitionId};
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -260,6 +260,20 @@ impl PresenceStore for PresenceClient {
 
     fn stores_will_owners(&self) -> bool {
         self.groups.can_write_format(WILL_OWNER_FORMAT_VERSION)
+    }
+
+    fn partition_count(&self) -> u16 {
+        self.groups.topology().partitions
+    }
+
+    fn replicas_of(&self, partition: PartitionId) -> Vec<NodeId> {
+        let topology = self.groups.topology();
+        let former = topology.former_replicas.get(&partition).into_iter().flatten();
+        topology.placement.get(&partition).into_iter().flatten().chain(former).copied().collect()
+    }
+
+    async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
+        self.reader.read_point(partition).await
     }
 
     fn request_feed(&self, partition: PartitionId, through: FeedPosition) {
