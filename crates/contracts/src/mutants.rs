@@ -77,6 +77,20 @@ pub enum Mutant {
     NoSync,
     /// The Raft vote is lost on restart.
     VoteNotSaved,
+    /// A publisher's node caches a client's location without watching the client.
+    LocationCachedWithoutWatch,
+    /// A new claim is not reported to the nodes that watch its client.
+    WatchersNotNotified,
+    /// A client whose lookup failed is treated as offline.
+    FailedLookupMeansOffline,
+    /// A message whose lookup would have to queue is sent to every node that announced the pattern.
+    QueuedLookupsSkipped,
+    /// A message that needs no lookup overtakes its publisher's waiting messages.
+    WaitingMessagesOvertaken,
+    /// The recipients of a retained message are looked up before it is committed.
+    LookupBeforeRetainedCommit,
+    /// A claim is released while messages of its connection wait to be routed.
+    ReleaseBeforeRouting,
     /// A sink's cursor advances before the target has acknowledged the records.
     CursorBeforeSinkAcknowledges,
 }

@@ -1,6 +1,7 @@
 //! The commands in a partition's Raft log. These types are persisted: add variants and fields only at the end, and only
 //! with a new format version.
 
+use crate::WatchChange;
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, OperationNumber, Owner, Protocol, Will,
 };
@@ -77,6 +78,8 @@ pub enum Operation {
     /// Like [`Operation::SessionClaim`] if `with_session` is set, and like [`Operation::GuardedClaim`] otherwise. The
     /// outcome also has the client's [`crate::ClaimHistory`]. Since format version 8.
     ClaimWithHistory { details: Box<ClaimDetails>, with_session: bool },
+    /// Adds or removes watches of the incarnation that sent the batch. Since format version 8.
+    ChangeWatches(WatchChange),
 }
 
 impl Operation {
@@ -88,7 +91,7 @@ impl Operation {
             Operation::ChangeKeepAlive { .. } => 2,
             Operation::GuardedClaim(_) | Operation::ChangeSessionExpiry { .. } => 3,
             Operation::SessionClaim(_) => 6,
-            Operation::ClaimWithHistory { .. } => 8,
+            Operation::ClaimWithHistory { .. } | Operation::ChangeWatches(_) => 8,
         }
     }
 }

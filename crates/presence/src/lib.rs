@@ -28,6 +28,7 @@ mod state;
 mod stored_v1;
 mod timeline;
 mod transitions;
+mod watches;
 mod will_owner;
 mod will_schedule;
 
@@ -46,4 +47,5 @@ pub use stored_v1::{FeedEntryV1, PartitionStateV1};
 pub use timeline::PartitionLimits;
 pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient};
 pub use transitions::will::PendingWill;
+pub use watches::{Location, WatchChange, Watches};
 pub use will_owner::{WILL_OWNER_FORMAT_VERSION, set_will_owner, split_will_owner};

@@ -26,7 +26,7 @@ pub enum Outcome {
     NotCurrent,
     /// The operation was not applied.
     Refused(Refusal),
-    /// The keep-alive or the session expiry was updated. Since format version 2.
+    /// The keep-alive, the session expiry or the set of watches was updated. Since format version 2.
     Changed,
     /// A [`crate::Operation::SessionClaim`] succeeded. Since format version 6.
     SessionClaimed {

@@ -4,9 +4,9 @@
 //! individual operations are in `transitions/`, and the queries are in `query.rs`.
 
 use crate::{
-    Batch, MaintenanceStep, Outcome, PartitionCommand, PartitionLimits, Record, Refusal, displaced::RevokedClaims,
-    expiry_scan::ExpiryScan, history::WillIndex, record::Presence, records::Records, timeline::Timeline,
-    will_schedule::WillSchedule,
+    Batch, MaintenanceStep, Outcome, PartitionCommand, PartitionLimits, Record, Refusal, Watches,
+    displaced::RevokedClaims, expiry_scan::ExpiryScan, history::WillIndex, record::Presence, records::Records,
+    timeline::Timeline, will_schedule::WillSchedule,
 };
 use rollcall_types::{Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,9 @@ pub struct PartitionState {
     /// after the other fields.
     #[serde(skip)]
     pub(crate) real_time: RealTime,
+    /// Snapshots store the watches in a separate section.
+    #[serde(skip)]
+    pub(crate) watches: Watches,
 }
 
 impl PartitionState {
@@ -55,6 +58,7 @@ impl PartitionState {
             ended_by_others: RevokedClaims::default(),
             due_wills: WillIndex::default(),
             real_time: RealTime::default(),
+            watches: Watches::default(),
         }
     }
 

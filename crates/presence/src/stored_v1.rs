@@ -13,6 +13,7 @@ use crate::{
     record::Presence,
     records::Records,
     timeline::Timeline,
+    watches::Watches,
     will_schedule::WillSchedule,
 };
 use rollcall_types::{
@@ -152,6 +153,7 @@ impl From<PartitionStateV1> for PartitionState {
             ended_by_others,
             due_wills: WillIndex::default(),
             real_time: RealTime::default(),
+            watches: Watches::default(),
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::RoutePropagation;
 use async_trait::async_trait;
-use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, ReplacedClaim};
+use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, Location, ReplacedClaim, WatchChange};
 use rollcall_types::{
-    ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeId, NodeName, PartitionId,
+    ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, NodeName, PartitionId,
 };
 use std::{pin::Pin, sync::Arc, time::Instant};
 
@@ -19,6 +19,24 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// once each of them has confirmed that it no longer has the client, or is fenced. Dropping it stops the retries.
     fn confirm_revocations(&self, _client_id: &ClientId, _granted: &ClaimGranted) -> Option<RoutePropagation> {
         None
+    }
+
+    /// Like [`Self::confirm_revocations`], for the client's last claim on any node. Returns false if its partition does
+    /// not respond. The caller sets the timeout.
+    async fn invalidate_location(&self, _client_id: ClientId) -> bool {
+        true
+    }
+
+    /// Returns the locations of up to 4096 clients of one partition, in order, within `status_deadline_ms`. Linearizable.
+    async fn locate(&self, _partition: PartitionId, _client_ids: Vec<ClientId>) -> Result<Vec<Location>, StatusError> {
+        Err(StatusError::NotReady)
+    }
+
+    /// Changes the watches of this node's incarnation, and retries until that ends. Returns true once the change is
+    /// committed. A later claim of a watched client reaches [`ClaimEndListener`] before its folded subscriptions are
+    /// acknowledged.
+    async fn change_watches(&self, _partition: PartitionId, _incarnation: Incarnation, _change: WatchChange) -> bool {
+        false
     }
 
     /// Queues the release of a claim. Never blocks. The release is retried until it is applied or the incarnation ends,
@@ -130,7 +148,8 @@ pub struct ClaimGranted {
     /// The epoch at which the session started; 0 for a session that predates the inbox groups or was restored from a
     /// backup. `None` until the inbox groups are bootstrapped.
     pub session: Option<Epoch>,
-    /// `None` if the node used neither filtered feeds nor pattern routes when it proposed the claim.
+    /// `None` if the node used neither filtered feeds nor pattern routes when it proposed the claim, unless other
+    /// nodes must be notified of it.
     pub history: Option<Arc<ClaimHistory>>,
 }
 
@@ -193,8 +212,8 @@ pub enum StatusError {
 
 /// Notifies the broker that a connection on this node has lost its claim.
 pub trait ClaimEndListener: Send + Sync + 'static {
-    /// Reports that the client's claims up to and including `epoch` have ended. Later claims are not affected. Never
-    /// blocks.
+    /// Reports that the client's claims up to and including `epoch` have ended. Later claims are not affected. Also
+    /// drops the client's cached location. Never blocks.
     fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: ClaimEndReason);
 }
 

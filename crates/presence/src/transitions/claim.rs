@@ -46,8 +46,17 @@ impl PartitionState {
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, ClaimKind::Plain),
             Operation::GuardedClaim(details) => self.claim(owner, number, *details, ClaimKind::Guarded),
-            Operation::SessionClaim(details) => self.claim(owner, number, *details, ClaimKind::Session),
+            Operation::SessionClaim(details) => {
+                let client_id = details.client_id.clone();
+                let outcome = self.claim(owner, number, *details, ClaimKind::Session);
+                self.add_history_if_observed(&client_id, outcome)
+            }
+            Operation::ChangeWatches(change) => {
+                self.watches.apply(owner, change);
+                Outcome::Changed
+            }
             Operation::ClaimWithHistory { details, with_session } => {
+                self.watches.is_active = true;
                 let client_id = details.client_id.clone();
                 let outcome = self.claim(owner, number, *details, ClaimKind::guarded(with_session));
                 self.add_history(&client_id, outcome)
@@ -93,7 +102,11 @@ impl PartitionState {
         match operation {
             Operation::Claim(details) => claimed(details, ClaimKind::Plain),
             Operation::GuardedClaim(details) => claimed(details, ClaimKind::Guarded),
-            Operation::SessionClaim(details) => claimed(details, ClaimKind::Session),
+            Operation::SessionClaim(details) => {
+                let outcome = claimed(details, ClaimKind::Session);
+                self.add_history_if_observed(&details.client_id, outcome)
+            }
+            Operation::ChangeWatches(_) => Outcome::Changed,
             Operation::ClaimWithHistory { details, with_session } => {
                 let outcome = claimed(details, ClaimKind::guarded(*with_session));
                 self.add_history(&details.client_id, outcome)
@@ -117,6 +130,12 @@ impl PartitionState {
         }
     }
 
+    /// An inbox group folds subscriptions whatever the settings of the client's node are, so a claim that requested no
+    /// history must still notify the nodes that assume that the client has no inbox.
+    fn add_history_if_observed(&mut self, client_id: &ClientId, outcome: Outcome) -> Outcome {
+        if self.observers_of(client_id).is_some() { self.add_history(client_id, outcome) } else { outcome }
+    }
+
     /// Adds the client's history to the outcome of a successful claim. Ages count from the claim, so that a retry gets
     /// the same history, less what has been fenced or evicted since.
     fn add_history(&mut self, client_id: &ClientId, outcome: Outcome) -> Outcome {
@@ -132,7 +151,8 @@ impl PartitionState {
         let (wills, unlisted_through) = self.due_wills.lookup(&self.timeline.feed, client_id, claimed_at);
         // Otherwise every new client would wait for all nodes while a burst of connects overflows the feed.
         let unlisted_through = unlisted_through.filter(|_| had_record);
-        let history = Box::new(ClaimHistory { revoked, wills, unlisted_through, watchers: Vec::new() });
+        let watchers = self.watches.watchers_of(client_id.as_str());
+        let history = Box::new(ClaimHistory { revoked, wills, unlisted_through, watchers });
         Outcome::ClaimedWithHistory { epoch, displaced, session, history }
     }
 

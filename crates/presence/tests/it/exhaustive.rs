@@ -288,6 +288,7 @@ fn is_true(
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }
         | Operation::ChangeSessionExpiry { client_id, .. } => client_id.as_str(),
+        Operation::ChangeWatches(_) => return *outcome == Outcome::Changed,
     };
     let now = after.record(id);
     let held_before = before.record(id).filter(|record| record.online()).map(|r| (r.owner(), r.epoch()));

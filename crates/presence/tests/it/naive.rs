@@ -130,6 +130,7 @@ impl Naive {
                     return if held.is_some() { Outcome::Changed } else { Outcome::NotCurrent };
                 }
                 Operation::Release { .. } | Operation::Kick { .. } => return Outcome::NotCurrent,
+                Operation::ChangeWatches(_) => return Outcome::Changed,
             };
             let mut held = self.online().filter(|claim| claim.details.client_id == details.client_id);
             return match held.find(|claim| claim.owner == owner && claim.number == number) {
@@ -140,6 +141,7 @@ impl Naive {
         self.last_numbers.insert(owner, number);
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, None),
+            Operation::ChangeWatches(_) => Outcome::Changed,
             Operation::GuardedClaim(details)
             | Operation::SessionClaim(details)
             | Operation::ClaimWithHistory { details, .. } => {

@@ -18,8 +18,8 @@ use crate::{
 use bytes::Bytes;
 use rollcall_contracts::StatusError;
 use rollcall_presence::{
-    ClientFilter, ClientPage, ClientPageLimits, ClientSelection, ClientSummary, LastTransitions, Offline, PageCursor,
-    PartitionState, PendingWill, Status,
+    ClaimHistory, ClientFilter, ClientPage, ClientPageLimits, ClientSelection, ClientSummary, LastTransitions,
+    Location, Offline, PageCursor, PartitionState, PendingWill, Status,
 };
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, Epoch, GroupId, LogIndex, NodeId, PartitionId};
@@ -42,6 +42,10 @@ pub(crate) enum PartitionQuery {
     Client(ClientId),
     /// The last connect or disconnect of the selected clients. Since format version 8.
     LastTransitions(ClientSelection),
+    /// The location of each of these clients. Since format version 8.
+    Locations(Vec<ClientId>),
+    /// The nodes that may assume an outdated location of the client. Since format version 8.
+    Observers(ClientId),
 }
 
 /// A partition's response to a query.
@@ -61,6 +65,8 @@ pub(crate) enum PartitionQueryResult {
     Will(Option<PendingWill>),
     Client(Option<(ClientSummary, Option<Offline>)>),
     LastTransitions(LastTransitions),
+    Locations(Vec<Location>),
+    Observers(Option<ClaimHistory>),
 }
 
 impl PartitionQueryResult {
@@ -72,6 +78,8 @@ impl PartitionQueryResult {
             PartitionQueryResult::Client(client) => (&[][..], client.as_ref().map(|(facts, _)| facts), &[][..]),
             PartitionQueryResult::Page(page) => (&[][..], None, &page.clients[..]),
             PartitionQueryResult::Will(_) | PartitionQueryResult::LastTransitions(_) => (&[][..], None, &[][..]),
+            // Messages are sent to an unresponsive node until it is fenced.
+            PartitionQueryResult::Locations(_) | PartitionQueryResult::Observers(_) => (&[][..], None, &[][..]),
         };
         let of_statuses = statuses.iter().filter_map(|status| status.node);
         of_statuses.chain(one.into_iter().chain(page).filter_map(|facts| facts.node))
@@ -210,7 +218,8 @@ impl PresenceReads {
     /// Serves a peer's query from the local replica. The query is never forwarded, which prevents loops.
     pub(crate) async fn handle_peer_request(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
         let look: PartitionQuery = payload::decode(request).map_err(|e| e.to_string())?;
-        if matches!(&look, PartitionQuery::Statuses(ids) if ids.len() > BATCH_IDS_MAX) {
+        if matches!(&look, PartitionQuery::Statuses(ids) | PartitionQuery::Locations(ids) if ids.len() > BATCH_IDS_MAX)
+        {
             return Err(format!("more than {BATCH_IDS_MAX} client ids in one query"));
         }
         self.groups
@@ -239,6 +248,8 @@ pub(crate) fn query_state(state: &PartitionState, look: &PartitionQuery) -> Part
         PartitionQuery::LastTransitions(selection) => {
             PartitionQueryResult::LastTransitions(state.last_transitions(selection))
         }
+        PartitionQuery::Locations(ids) => PartitionQueryResult::Locations(state.locations(ids)),
+        PartitionQuery::Observers(id) => PartitionQueryResult::Observers(state.observers_of(id)),
         PartitionQuery::Will(id) => PartitionQueryResult::Will(state.will_of(id.as_str())),
         PartitionQuery::Page { filter, from, limit } => {
             let clients = usize::try_from(*limit).unwrap_or(usize::MAX).clamp(1, CLIENTS_PER_PAGE_MAX);

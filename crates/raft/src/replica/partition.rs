@@ -3,12 +3,13 @@
 //!
 //! For compatibility, retained messages are encoded as an optional tail after the presence data. Bytes without the tail
 //! remain readable, and the tail is omitted while nothing is retained. Only data with identities uses format 7,
-//! and only data with versions of retained messages or claim histories uses format 8.
+//! and only data with versions of retained messages, claim histories or watches uses format 8.
 
 use crate::{
     payload::{
         self, BACKUP_FORMAT_VERSION, COMMAND_FORMAT_VERSION, FORMAT_VERSION, INBOX_FORMAT_VERSION,
-        PARTITION_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION, SECTIONS_FORMAT_VERSION,
+        PARTITION_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION, SCALE_OUT_FORMAT_VERSION,
+        SECTIONS_FORMAT_VERSION,
     },
     replica::{
         ReplicatedState,
@@ -16,7 +17,7 @@ use crate::{
     },
 };
 use rollcall_identities::{IDENTITIES_FORMAT, IdentityCommand, IdentityOutcome, IdentityState};
-use rollcall_presence::{Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1};
+use rollcall_presence::{Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Watches};
 use rollcall_retained::{RetainedCommand, RetainedOutcome, RetainedState, TopicVersions, VERSIONS_FORMAT};
 use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,7 @@ pub struct Partition {
 enum Section<'a> {
     Identities(Cow<'a, IdentityState>),
     RetainedVersions(Cow<'a, TopicVersions>),
+    Watches(Cow<'a, Watches>),
 }
 
 /// One log entry of a partition.
@@ -91,6 +93,7 @@ impl Partition {
             match section {
                 Section::Identities(identities) => partition.identities = identities.into_owned(),
                 Section::RetainedVersions(versions) => partition.retained.versions = versions.into_owned(),
+                Section::Watches(watches) => partition.presence.set_watches(watches.into_owned()),
             }
         }
         Ok(partition)
@@ -177,6 +180,10 @@ impl ReplicatedState for Partition {
         if self.retained.versions.generation() > 0 {
             sections.push(Section::RetainedVersions(Cow::Borrowed(&self.retained.versions)));
             version = VERSIONS_FORMAT;
+        }
+        if self.presence.watches().is_active() {
+            sections.push(Section::Watches(Cow::Borrowed(self.presence.watches())));
+            version = SCALE_OUT_FORMAT_VERSION;
         }
         if !sections.is_empty() {
             return payload::encode_as(version, &(whole, self.presence.session_epochs(), sections));

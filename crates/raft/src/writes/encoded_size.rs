@@ -1,6 +1,6 @@
 //! Estimates the encoded size of operations, accurately enough to limit the size of batches and log entries.
 
-use rollcall_presence::{ClaimDetails, Operation};
+use rollcall_presence::{ClaimDetails, Operation, WatchChange};
 use rollcall_retained::RetainedOperation;
 use rollcall_types::{Message, Will};
 
@@ -18,6 +18,9 @@ pub(crate) fn operation_bytes(operation: &Operation) -> usize {
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }
         | Operation::ChangeSessionExpiry { client_id, .. } => FIXED_BYTES + client_id.as_str().len(),
+        Operation::ChangeWatches(WatchChange::Add(clients) | WatchChange::Remove(clients)) => {
+            FIXED_BYTES + clients.iter().map(|id| size_of::<u32>() + id.as_str().len()).sum::<usize>()
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_contracts::{ClaimError, ClaimGranted, mutants::Mutant, trace};
-use rollcall_presence::{Batch, ClaimDetails, Operation, Outcome, Refusal};
+use rollcall_presence::{Batch, ClaimDetails, Operation, Outcome, Refusal, WatchChange};
 use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, GroupId, NodeId, OperationNumber, Owner, PartitionId};
 use std::{
@@ -81,6 +81,7 @@ pub(crate) enum QueuedOperation {
         reply: oneshot::Sender<Result<bool, ClaimError>>,
     },
     Kick(ClientId, oneshot::Sender<Result<bool, ClaimError>>),
+    Watches(WatchChange, oneshot::Sender<Result<bool, ClaimError>>),
     KeepAlive {
         client_id: ClientId,
         epoch: Epoch,
@@ -301,6 +302,7 @@ fn to_operation(queued: &QueuedOperation, claim: ClaimOperation) -> Operation {
         QueuedOperation::Release { client_id, epoch, reason, .. } => {
             Operation::Release { client_id: client_id.clone(), epoch: *epoch, reason: *reason }
         }
+        QueuedOperation::Watches(change, _) => Operation::ChangeWatches(change.clone()),
         QueuedOperation::Kick(client_id, _) => Operation::Kick { client_id: client_id.clone(), epoch: None },
         QueuedOperation::KeepAlive { client_id, epoch, keep_alive_s, .. } => {
             Operation::ChangeKeepAlive { client_id: client_id.clone(), epoch: *epoch, keep_alive_s: *keep_alive_s }
@@ -348,7 +350,9 @@ fn complete_operation(queued: QueuedOperation, outcome: Outcome) -> Option<Queue
             let _ = reply.send(Ok(matches!(outcome, Outcome::Ended { .. })));
             None
         }
-        QueuedOperation::KeepAlive { reply, .. } | QueuedOperation::SessionExpiry { reply, .. } => {
+        QueuedOperation::KeepAlive { reply, .. }
+        | QueuedOperation::Watches(_, reply)
+        | QueuedOperation::SessionExpiry { reply, .. } => {
             let _ = reply.send(match outcome {
                 Outcome::Refused(_) => Err(ClaimError::NotServing),
                 outcome => Ok(outcome == Outcome::Changed),
@@ -364,6 +368,7 @@ fn reject_not_serving(queued: QueuedOperation) {
             let _ = reply.send(Err(ClaimError::NotServing));
         }
         QueuedOperation::Kick(_, reply)
+        | QueuedOperation::Watches(_, reply)
         | QueuedOperation::Release { reply, .. }
         | QueuedOperation::KeepAlive { reply, .. }
         | QueuedOperation::SessionExpiry { reply, .. } => {

@@ -4,6 +4,7 @@
 use crate::{
     config::{OPERATION_BYTES_MAX, TAKEOVER_NOTIFY_CONCURRENCY, TAKEOVER_NOTIFY_TIMEOUT},
     groups::Groups,
+    payload::SCALE_OUT_FORMAT_VERSION,
     reads::{
         displaced::notify,
         presence_reads::{PartitionQuery, PartitionQueryResult, PresenceReads},
@@ -22,8 +23,10 @@ use rollcall_contracts::{
     ClaimEndReason, ClaimError, ClaimGranted, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture,
     RoutePropagation, StatusError, StatusReceiver, trace,
 };
-use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim, WILL_OWNER_FORMAT_VERSION};
-use rollcall_types::{ClientId, DisconnectReason, Epoch, FeedPosition, LogIndex, NodeId, Owner, PartitionId};
+use rollcall_presence::{ClaimDetails, ClientSummary, Location, ReplacedClaim, WILL_OWNER_FORMAT_VERSION, WatchChange};
+use rollcall_types::{
+    ClientId, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId,
+};
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -46,6 +49,7 @@ pub struct PresenceClient {
 
 /// The queues of the incarnation that currently serves clients.
 struct ServingTerm {
+    incarnation: Incarnation,
     queues: Vec<mpsc::Sender<QueuedOperation>>,
     outstanding: Arc<OutstandingOperations>,
     deferred_releases: Mutex<BTreeMap<(ClientId, Epoch), DisconnectReason>>,
@@ -86,7 +90,14 @@ impl PresenceClient {
             .collect();
         tasks.close();
         let deferred_releases = Mutex::default();
-        self.serving.store(Some(Arc::new(ServingTerm { queues, outstanding, deferred_releases, stop, tasks })));
+        self.serving.store(Some(Arc::new(ServingTerm {
+            incarnation: owner.incarnation,
+            queues,
+            outstanding,
+            deferred_releases,
+            stop,
+            tasks,
+        })));
     }
 
     /// Stops the incarnation's queues; all queued operations fail. The fence ends the incarnation's claims.
@@ -162,11 +173,22 @@ impl PresenceClient {
     fn enqueue(&self, client_id: &ClientId, queued: QueuedOperation) -> Result<(), ClaimError> {
         let serving = self.serving.load();
         let serving = serving.as_ref().ok_or(ClaimError::NotServing)?;
-        let partition = self.groups.partition_of(client_id);
-        let queue = serving.queues.get(usize::from(partition.0)).ok_or(ClaimError::NotServing)?;
-        serving.outstanding.add();
+        serving.enqueue(self.groups.partition_of(client_id), queued)
+    }
+
+    async fn query(&self, partition: PartitionId, query: PartitionQuery) -> Result<PartitionQueryResult, StatusError> {
+        self.groups.check_queries_allowed()?;
+        let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader) };
+        Ok(reads.query(partition, query).await?.result)
+    }
+}
+
+impl ServingTerm {
+    fn enqueue(&self, partition: PartitionId, queued: QueuedOperation) -> Result<(), ClaimError> {
+        let queue = self.queues.get(usize::from(partition.0)).ok_or(ClaimError::NotServing)?;
+        self.outstanding.add();
         queue.try_send(queued).map_err(|refused| {
-            serving.outstanding.undo_add();
+            self.outstanding.undo_add();
             match refused {
                 mpsc::error::TrySendError::Full(_) => ClaimError::Busy,
                 mpsc::error::TrySendError::Closed(_) => ClaimError::NotServing,
@@ -193,7 +215,40 @@ impl PresenceStore for PresenceClient {
     }
 
     fn confirm_revocations(&self, client_id: &ClientId, granted: &ClaimGranted) -> Option<RoutePropagation> {
-        self.revocations.confirm(client_id, granted)
+        self.revocations.confirm(client_id, granted.history.as_ref()?, granted.displaced)
+    }
+
+    async fn invalidate_location(&self, client_id: ClientId) -> bool {
+        if !self.groups.can_write_format(SCALE_OUT_FORMAT_VERSION) {
+            return true;
+        }
+        let query = self.query(self.groups.partition_of(&client_id), PartitionQuery::Observers(client_id.clone()));
+        let Ok(PartitionQueryResult::Observers(observers)) = query.await else { return false };
+        let Some(observers) = observers else { return true };
+        for claim in observers.revoked.iter().filter(|claim| claim.owner.node == self.groups.me()) {
+            self.groups.connections.claim_ended(&client_id, claim.epoch, ClaimEndReason::Takeover);
+        }
+        match self.revocations.confirm(&client_id, &observers, None) {
+            Some(confirmed) => confirmed.await,
+            None => true,
+        }
+    }
+
+    async fn locate(&self, partition: PartitionId, client_ids: Vec<ClientId>) -> Result<Vec<Location>, StatusError> {
+        match self.query(partition, PartitionQuery::Locations(client_ids)).await? {
+            PartitionQueryResult::Locations(locations) => Ok(locations),
+            _ => Err(StatusError::NoQuorum),
+        }
+    }
+
+    async fn change_watches(&self, partition: PartitionId, incarnation: Incarnation, change: WatchChange) -> bool {
+        let (reply, outcome) = oneshot::channel();
+        let is_queued = self.groups.can_write_format(SCALE_OUT_FORMAT_VERSION)
+            && self.serving.load_full().is_some_and(|serving| {
+                serving.incarnation == incarnation
+                    && serving.enqueue(partition, QueuedOperation::Watches(change, reply)).is_ok()
+            });
+        is_queued && outcome.await == Ok(Ok(true))
     }
 
     fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture {
@@ -250,9 +305,7 @@ impl PresenceStore for PresenceClient {
     }
 
     async fn last_claim(&self, client_id: ClientId) -> Result<Option<ClientSummary>, StatusError> {
-        self.groups.check_queries_allowed()?;
-        let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader) };
-        match reads.query(self.groups.partition_of(&client_id), PartitionQuery::Client(client_id)).await?.result {
+        match self.query(self.groups.partition_of(&client_id), PartitionQuery::Client(client_id)).await? {
             PartitionQueryResult::Client(client) => Ok(client.map(|(facts, _)| facts)),
             _ => Err(StatusError::NoQuorum),
         }
