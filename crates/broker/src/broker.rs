@@ -22,6 +22,7 @@ use crate::{
     inbox_tasks::{maintenance::GroupMaintainer, reader::InboxReader, shared_lag::SharedLag},
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
+    locations::Locator,
     metrics::Metrics,
     overload::OverloadControl,
     peers::PeerClient,
@@ -82,6 +83,7 @@ pub struct Broker {
     pub drainer: Arc<Drainer>,
     pub shedder: Shedder,
     pub reconciler: Arc<Reconciler>,
+    locator: Arc<Locator>,
     inbox_reader: Arc<InboxReader>,
     inbox_maintenance: Arc<GroupMaintainer>,
 }
@@ -146,6 +148,7 @@ impl Broker {
         let inbox_writer = InboxWriter::new(&resources, &inboxes, &shared);
         let queue_check = QueueCheck::new(&resources, &inboxes);
         let point_to_point = PointToPoint::new(&resources, &delivery);
+        let locator = Locator::new(&resources, &connections.1);
         let publisher = Publisher::new(
             &resources,
             &inboxes,
@@ -155,6 +158,7 @@ impl Broker {
             &inbox_writer,
             &queue_check,
             &point_to_point,
+            &locator,
         );
         let slow_subscribers = SlowSubscribers::new(&resources, &inboxes);
         let wills = Wills::new(&resources, &inboxes, &delivery, &shared, &claims, &retained, &publisher);
@@ -201,6 +205,7 @@ impl Broker {
             &auto_subscriber,
             &shared,
             &overload,
+            &delivery,
         );
         let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber);
         let interests = InterestQueries::new(&resources, &inboxes);
@@ -248,14 +253,16 @@ impl Broker {
             drainer,
             shedder,
             reconciler,
+            locator,
             inbox_reader,
             inbox_maintenance,
         })
     }
 
-    /// Runs the inbox readers of this node's connections and the maintenance of the inbox groups that this node leads,
-    /// until the future is dropped.
+    /// Runs the client lookups, the inbox readers of this node's connections and the maintenance of the inbox groups that
+    /// this node leads, until the future is dropped.
     pub async fn run_inbox_tasks(self: Arc<Self>) {
+        let _lookups = self.locator.spawn_tasks();
         let _readers = self.inbox_reader.spawn_tasks();
         self.inbox_maintenance.run().await;
     }

@@ -2,6 +2,7 @@
 
 use crate::{
     connection::registry::{EndedClaimLookup, Registry},
+    locations::cache::LocationCache,
     overload::MemoryProbe,
     sessions::store::SessionStore,
 };
@@ -57,19 +58,20 @@ pub struct Extensions {
     pub scale_out: Arc<ScaleOut>,
 }
 
-/// A shared handle to the node's connection registry. It is created before the broker, because the presence store also
-/// needs it to close connections.
+/// A shared handle to the node's connection registry and location cache. It is created before the broker, because the
+/// presence store also needs it to report ended claims.
 #[derive(Clone)]
-pub struct Connections(pub(crate) Arc<Registry>);
+pub struct Connections(pub(crate) Arc<Registry>, pub(crate) Arc<LocationCache>);
 
 impl Default for Connections {
     fn default() -> Self {
-        Connections(Arc::new(Registry::new()))
+        Connections(Arc::new(Registry::new()), Arc::default())
     }
 }
 
 impl ClaimEndListener for Connections {
     fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: ClaimEndReason) {
+        self.1.invalidate(client_id);
         let EndedClaimLookup::Found(connection) = self.0.record_claim_end(client_id, epoch) else { return };
         connection.mark_claim_ended();
         connection.request_close(match kind {

@@ -22,6 +22,8 @@ const SESSIONS_STUCK: &str = "rollcall_sessions_stuck_total";
 const HISTORY_SKIPPED: &str = "rollcall_history_skipped_total";
 const RULE_FAILURES: &str = "rollcall_rule_failures_total";
 const RULE_MESSAGES: &str = "rollcall_rule_messages_total";
+const LOOKUPS: &str = "rollcall_route_lookups_total";
+const WATCHED_CLIENTS: &str = "rollcall_route_watches";
 const SUBSCRIPTIONS: &str = "rollcall_subscriptions";
 /// Counts hits of per-client limits, labelled with the limit's key. The `admission` crate counts instance limits.
 const QUOTA_LIMITED: &str = "rollcall_quota_limited_total";
@@ -38,6 +40,8 @@ pub fn describe_metrics() {
     describe_counter!(MESSAGES_SENT, Unit::Count, "messages queued to be sent to clients, by QoS");
     describe_counter!(MESSAGES_DROPPED, Unit::Count, "messages dropped, by reason");
     describe_counter!(MESSAGES_ENHANCED, Unit::Count, "messages and wills that an enhancement rule matched");
+    describe_counter!(LOOKUPS, Unit::Count, "client lookups for pattern routes, by result: ok or failed");
+    describe_gauge!(WATCHED_CLIENTS, Unit::Count, "clients whose location this node caches for pattern routes");
     describe_counter!(HISTORY_SKIPPED, Unit::Count, "messages that the history skipped so as not to delay them");
     describe_counter!(RULE_MESSAGES, Unit::Count, "messages on a rule's topics by result: matched, filtered or failed");
     describe_counter!(RULE_FAILURES, Unit::Count, "messages that a rule skipped because of the work limit, by rule");
@@ -184,6 +188,15 @@ impl Metrics {
 
     pub(crate) fn record_auto_subscriptions(result: &'static str, count: usize) {
         counter!(AUTO_SUBSCRIPTIONS, "result" => result).increment(count as u64);
+    }
+
+    pub(crate) fn record_lookups(result: &'static str, count: usize) {
+        counter!(LOOKUPS, "result" => result).increment(count as u64);
+    }
+
+    #[allow(clippy::cast_precision_loss)] // far below 2^52
+    pub(crate) fn record_watches(before: usize, after: usize) {
+        gauge!(WATCHED_CLIENTS).increment(after as f64 - before as f64);
     }
 
     pub(crate) fn record_disconnect(reason: DisconnectReason) {

@@ -18,7 +18,7 @@ use rollcall_contracts::{
 };
 use rollcall_mesh::{EnqueueError, ItemOutcome, OutgoingStreams, PendingReceipt, StreamInitializer, StreamTransport};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
-use rollcall_routing::{ConditionCheck, RouteMatches, Strategy};
+use rollcall_routing::{ConditionCheck, PatternMatch, RouteMatches, Strategy};
 use rollcall_types::{ClientId, Destination, IdPattern, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -78,26 +78,30 @@ impl Routes {
         self.remote.write().check_digest(from, digest)
     }
 
-    /// Finds the routes that match a message and whose conditions it passes, and passes them to `plan`.
+    /// Finds the routes that match a message and whose conditions it passes, and passes them to `plan`. Returns `None`
+    /// if `narrow` rejects a pattern match, or if `check` is incomplete.
     fn plan(
         &self,
         topic: &str,
         qos: QoS,
         check: &dyn ConditionCheck,
+        narrow: impl Fn(&mut PatternMatch) -> bool,
         plan: impl FnOnce(&RemoteRoutes, RouteMatches) -> FanOut,
-    ) -> FanOut {
+    ) -> Option<FanOut> {
         // Read the version before the routes, so that a concurrent change triggers a second lookup.
         let routes_version = Some(self.version());
         let mut remote = self.remote.read();
-        let mut matches = remote.matching_routes(topic, qos);
+        let mut matches = remote.unresolved_routes(topic, qos);
+        matches.patterns.iter_mut().all(narrow).then_some(())?;
+        matches.include_all_announcers();
         if matches.has_conditions() {
             // Parsing a large payload must not block route updates, and with them all other publishers.
             RwLockReadGuard::unlocked(&mut remote, || matches.apply_conditions(check));
             if check.is_incomplete() {
-                return FanOut::local_only();
+                return None;
             }
         }
-        FanOut { routes_version, ..plan(&remote, matches) }
+        Some(FanOut { routes_version, ..plan(&remote, matches) })
     }
 
     fn update_remote(&self, update: impl FnOnce(&mut RemoteRoutes) -> ItemOutcome) -> ItemOutcome {
@@ -241,7 +245,8 @@ impl Forwarder {
         (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<PendingReceipt>>),
     ) -> PendingAcks {
         if self.routes_changed_since(view) {
-            let wanting = self.routes.remote.read().matching_routes(&message.topic, message.qos).nodes;
+            // Sessions that move between nodes use no pattern routes.
+            let wanting = self.routes.remote.read().unresolved_routes(&message.topic, message.qos).nodes;
             for node in wanting {
                 if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
                     if let Some(flushed) = guard.clone().and_then(|guard| guard.wait_for(&message.topic, vec![node]))
@@ -256,6 +261,16 @@ impl Forwarder {
             }
         }
         pending_acks(peers, sent)
+    }
+
+    /// Removes the inbox groups that cannot have the client. Returns false if no destination remains.
+    fn keep_own_group(&self, found: &mut PatternMatch) -> bool {
+        if !found.inboxes.is_empty()
+            && let Some(own) = self.inboxes.group_of(&found.client_id)
+        {
+            found.inboxes.retain(|group| *group == own);
+        }
+        !found.nodes.is_empty() || !found.inboxes.is_empty()
     }
 
     /// Returns true if a peer has announced routes since the given version.
@@ -340,13 +355,36 @@ impl RouteAnnouncer for Forwarder {
 
 impl PeerPublisher for Forwarder {
     fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64, check: &dyn ConditionCheck) -> FanOut {
-        self.routes.plan(topic, qos, check, |remote, matches| remote.fan_out(matches, topic, qos, client_hash))
+        self.plan_narrowed_fan_out(topic, qos, client_hash, check, &|_| true).unwrap_or_else(FanOut::local_only)
+    }
+
+    fn plan_narrowed_fan_out(
+        &self,
+        topic: &str,
+        qos: QoS,
+        client_hash: u64,
+        check: &dyn ConditionCheck,
+        narrow: &dyn Fn(&mut PatternMatch) -> bool,
+    ) -> Option<FanOut> {
+        let narrow = |found: &mut PatternMatch| !self.keep_own_group(found) || narrow(found);
+        self.routes.plan(topic, qos, check, narrow, |remote, matches| remote.fan_out(matches, topic, qos, client_hash))
+    }
+
+    fn pattern_matches(&self, topic: &str, qos: QoS) -> Vec<PatternMatch> {
+        let mut patterns = self.routes.remote.read().unresolved_routes(topic, qos).patterns;
+        patterns.retain_mut(|found| self.keep_own_group(found));
+        patterns
     }
 
     fn plan_event_fan_out(&self, topic: &str, about: &ClientId, check: &dyn ConditionCheck) -> FanOut {
-        self.routes.plan(topic, QoS::AtLeastOnce, check, |remote, matches| {
+        let narrow = |found: &mut PatternMatch| {
+            self.keep_own_group(found);
+            true
+        };
+        let planned = self.routes.plan(topic, QoS::AtLeastOnce, check, narrow, |remote, matches| {
             remote.event_fan_out(matches, topic, about, self.me)
-        })
+        });
+        planned.unwrap_or_else(FanOut::local_only)
     }
 
     fn will_recipients(&self, topic: &str, client_id: &ClientId) -> WillRecipients {

@@ -191,10 +191,6 @@ impl RemoteRoutes {
         FanOut { local, peers, inboxes, routes_version: None }
     }
 
-    pub(crate) fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
-        self.routes.matching_routes(topic, qos)
-    }
-
     pub(crate) fn will_recipients(&self, topic: &str, client_id: &ClientId) -> WillRecipients {
         // Every route of a node matches QoS 0, and every route of an inbox group matches QoS 1.
         let direct = self.routes.matching_routes_unresolved(topic, QoS::AtMostOnce);
@@ -206,6 +202,10 @@ impl RemoteRoutes {
             inboxes: conditional.chain(queued.inboxes).collect(),
             pattern_inboxes: queued.patterns.into_iter().map(|pattern| (pattern.client_id, pattern.inboxes)).collect(),
         }
+    }
+
+    pub(crate) fn unresolved_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
+        self.routes.matching_routes_unresolved(topic, qos)
     }
 
     /// Selects a node or inbox group that has not been tried yet, for a shared-subscription message that could not be
@@ -330,6 +330,10 @@ fn decode_route(Route { filter, count, away, qos_0_only }: Route) -> rollcall_ro
 
 #[cfg(test)]
 impl RemoteRoutes {
+    pub(crate) fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
+        self.routes.matching_routes(topic, qos)
+    }
+
     pub(crate) fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
         self.fan_out(self.matching_routes(topic, qos), topic, qos, client_hash)
     }

@@ -5,9 +5,14 @@ use crate::{
     wills::reconnect::PreviousWills,
 };
 use futures_util::future::BoxFuture;
-use rollcall_contracts::{ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture};
+use rollcall_contracts::{ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant};
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
+use tokio::{runtime::Handle, time::timeout};
+
+/// How long the end of a connection waits for its messages to be routed. It covers a failed lookup, and is shorter than
+/// the grace period of the reconciliation.
+const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// A granted claim that no connection holds yet. Dropping it releases the claim.
 pub(crate) struct UnattachedClaim<'a> {
@@ -48,7 +53,7 @@ impl Connector {
             // write fails, the client id only stays reserved longer than necessary.
             let _ = self.store.record_session_expiry(&connection.client_id, connection.epoch, expiry_s);
         }
-        let released = self.store.release(connection.client_id.clone(), connection.epoch, reason);
+        let released = self.release_after_messages(connection, reason);
         let Some(detached) = detached else { return Some(released) };
         // Wait until the inbox is detached, so that a client that sees the socket close and reconnects is not sent
         // messages that it already acknowledged.
@@ -56,6 +61,30 @@ impl Connector {
             detached.await;
             released.await
         }))
+    }
+
+    /// Releases the claim so that the will follows the messages that still wait to be routed.
+    fn release_after_messages(&self, connection: &Connection, reason: DisconnectReason) -> RecordFuture {
+        let (client_id, epoch) = (connection.client_id.clone(), connection.epoch);
+        let routed = self.unrouted.pending(Some(&client_id)).filter(|_| !Mutant::ReleaseBeforeRouting.is_on());
+        // A claim can be dropped after its runtime.
+        let Some(routed) = routed.filter(|_| Handle::try_current().is_ok()) else {
+            return self.store.release(client_id, epoch, reason);
+        };
+        if !reason.triggers_will() {
+            // A delayed release would let a quick reconnect publish the discarded will. Only the socket's close waits.
+            let released = self.store.release(client_id, epoch, reason);
+            return Box::pin(async move {
+                let _ = timeout(ROUTING_TIMEOUT, routed).await;
+                released.await
+            });
+        }
+        let store = self.store.clone();
+        let task = self.unrouted.tasks.spawn(async move {
+            let _ = timeout(ROUTING_TIMEOUT, routed).await;
+            store.release(client_id, epoch, reason).await
+        });
+        Box::pin(async move { task.await.unwrap_or(Err(ClaimError::Unavailable)) })
     }
 
     pub(super) fn update_online_gauge(&self) {

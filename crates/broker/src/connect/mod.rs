@@ -27,7 +27,7 @@ use crate::{
         registry::{RegisterError, Registry},
         sockets::Sockets,
     },
-    delivery::shared::SharedDispatcher,
+    delivery::{LocalDelivery, publisher_queues::PublisherQueues, shared::SharedDispatcher},
     diagnostics::closed_connections::ClosedConnections,
     enrichment::Enricher,
     handover::Handover,
@@ -73,6 +73,7 @@ pub struct Connector {
     overload: Arc<OverloadControl>,
     sessions: Arc<Sessions>,
     wills: Arc<Wills>,
+    unrouted: Arc<PublisherQueues>,
     access: Arc<AccessEnforcer>,
     handover: Arc<Handover>,
     authorizer: Arc<ConnectAuthorizer>,
@@ -127,6 +128,7 @@ impl Connector {
         auto_subscriber: &Arc<AutoSubscriber>,
         shared: &Arc<SharedDispatcher>,
         overload: &Arc<OverloadControl>,
+        delivery: &LocalDelivery,
     ) -> Arc<Self> {
         Arc::new(Connector {
             config: resources.config.clone(),
@@ -142,6 +144,7 @@ impl Connector {
             overload: overload.clone(),
             sessions: sessions.clone(),
             wills: wills.clone(),
+            unrouted: delivery.unrouted.clone(),
             access: access.clone(),
             handover: handover.clone(),
             authorizer: authorizer.clone(),

@@ -67,6 +67,8 @@ pub struct Connection {
         reason = "most connections never use this field, and a node has very many connections"
     )]
     pub(crate) recent_message_ids: Mutex<Option<Box<VecDeque<u64>>>>,
+    /// Set if a waiting message failed after the connection closed. The later ones then fail too, to keep their order.
+    pub(crate) has_abandoned_publish: AtomicBool,
     /// True if the presence store has already ended the claim, so no release is needed.
     claim_ended: AtomicBool,
     /// True if the connection has, or has ever had, credentials that expire.
@@ -121,6 +123,7 @@ impl Connection {
             rate: Mutex::default(),
             keep_alive_s: Mutex::new(identity.keep_alive_s),
             recent_message_ids: Mutex::default(),
+            has_abandoned_publish: AtomicBool::new(false),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
             read_checks: None,

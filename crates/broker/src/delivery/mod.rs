@@ -63,7 +63,7 @@ pub struct LocalDelivery {
     evaluator: Arc<ConditionEvaluator>,
     /// The messages that are routed, but wait for the conditions of some sessions.
     deferred: Arc<PublisherQueues>,
-    /// The messages and wills that wait for conditions before they can be routed.
+    /// The messages and wills that wait for conditions or lookups before they can be routed.
     pub(crate) unrouted: Arc<PublisherQueues>,
     config: Arc<BrokerConfig>,
     metrics: Arc<Metrics>,

@@ -11,7 +11,8 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// `Ok` if all recipients have the message; otherwise the failure to report to the publisher.
+/// `Ok` if all recipients have the message; otherwise the outcome to report to the publisher. That is a failure, or
+/// the result that a message which had to wait has no subscriber.
 pub(crate) type DeliveryResult = Result<(), PublishOutcome>;
 
 /// The outcome when a queue is found full after other subscribers may already have received the message.
@@ -27,7 +28,7 @@ pub(crate) fn require_lease(lease: &dyn LeaseGate, incarnation: Incarnation) -> 
 pub enum PublishProgress {
     /// The outcome is known.
     Complete(PublishOutcome),
-    /// The local sessions have the message. The outcome waits for other nodes or for a slow consumer.
+    /// The message is ahead of the publisher's later ones. The outcome waits for a lookup, other nodes or a slow consumer.
     Pending(PublishOutcomeFuture),
     /// The message must be retained, or its recipient looked up, before it is dispatched. The caller must not dispatch
     /// the client's later messages until this resolves to [`PublishProgress::Complete`] or [`PublishProgress::Pending`].

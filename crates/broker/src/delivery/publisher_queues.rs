@@ -28,7 +28,7 @@ struct Queue {
 
 /// The callers bound the queues by [`Self::bytes`]. Messages of the broker itself have the publisher `None`.
 pub(crate) struct PublisherQueues {
-    tasks: TaskTracker,
+    pub(crate) tasks: TaskTracker,
     queues: Mutex<HashMap<Option<ClientId>, Queue>>,
     /// The sum over `queues`. It is usually 0, which spares every message the lock.
     total_bytes: AtomicUsize,

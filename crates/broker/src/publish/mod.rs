@@ -5,7 +5,8 @@
 //! 3. Under the queue policy `reject`, check that it fits into all queues.
 //! 4. Wait until this node knows the routes of the inbox groups.
 //! 5. Retain the message, and send a point-to-point message to its client.
-//! 6. Route it to the spools, the inbox groups, this node's sessions and the other nodes.
+//! 6. Route it to the spools, the inbox groups, this node's sessions and the other nodes. If a pattern route matches,
+//!    locate the client that the topic names first (`unrouted.rs`).
 //! 7. Acknowledge it once all of them have it, if this node still holds its lease.
 //!
 //! A step that need not wait calls the next one directly, so the usual publish creates no future.
@@ -19,6 +20,7 @@ pub(crate) mod point_to_point;
 pub(crate) mod rate_wait;
 mod route;
 pub(crate) mod slow_subscribers;
+mod unrouted;
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -34,6 +36,7 @@ use crate::{
     enrichment::Enricher,
     export::Exporter,
     inboxes::Inboxes,
+    locations::Locator,
     metrics::{DropReason, Metrics},
     permissions::{Permissions, target_client},
     publish::{
@@ -46,7 +49,7 @@ use crate::{
     resources::Resources,
     retained::Retained,
 };
-use rollcall_contracts::{Admission, LeaseGate, PeerPublisher};
+use rollcall_contracts::{Admission, LeaseGate, PeerPublisher, mutants::Mutant};
 use rollcall_session::{ClientLimit, PublishOutcome, Receipt};
 use rollcall_types::{Message, QoS, QueuePolicy};
 use std::{
@@ -74,6 +77,7 @@ pub struct Publisher {
     inbox_writer: Arc<InboxWriter>,
     queue_check: Arc<QueueCheck>,
     point_to_point: Arc<PointToPoint>,
+    pub(crate) locator: Arc<Locator>,
     /// Starts at a random value, so that the message ids of different nodes do not collide.
     next_message_id: AtomicU64,
     /// Keeps the MQTT 3 publishers that wait for rate limit quota in arrival order.
@@ -93,6 +97,7 @@ impl Publisher {
         inbox_writer: &Arc<InboxWriter>,
         queue_check: &Arc<QueueCheck>,
         point_to_point: &Arc<PointToPoint>,
+        locator: &Arc<Locator>,
     ) -> Arc<Self> {
         Arc::new(Publisher {
             config: resources.config.clone(),
@@ -112,14 +117,15 @@ impl Publisher {
             inbox_writer: inbox_writer.clone(),
             queue_check: queue_check.clone(),
             point_to_point: point_to_point.clone(),
+            locator: locator.clone(),
             next_message_id: AtomicU64::new(RandomState::new().hash_one(())),
             rate_waiters: tokio::sync::Mutex::default(),
             source_waiters: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Publishes an MQTT client's message without blocking. If the message is accepted, it is already queued in this
-    /// node's sessions when the call returns, unless the result is [`PublishProgress::Preparing`].
+    /// Publishes an MQTT client's message without blocking. The client's next message may follow as soon as the call
+    /// returns, unless the result is [`PublishProgress::Preparing`].
     pub fn publish(
         self: &Arc<Self>,
         from: &Arc<Connection>,
@@ -252,8 +258,12 @@ impl Publisher {
 
     /// Runs the asynchronous part of storing a retained message or sending a point-to-point message, then routes the
     /// message. A retained message is committed before it is routed, so that no subscriber receives a message that the
-    /// store rejects.
+    /// store rejects, and so that a client that subscribes after the lookup finds it in the store.
     async fn commit_then_route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
+        if Mutant::LookupBeforeRetainedCommit.is_on() {
+            let outcome = self.route(from, message).outcome().await;
+            return PublishProgress::Complete(self.retained.store_message(message).await.err().unwrap_or(outcome));
+        }
         // This comes first, because the caller publishes an outdated message again without the retain flag.
         let delayed = from.retained_version().filter(|_| message.retain);
         if let Some(version) = delayed
@@ -308,6 +318,7 @@ impl Publisher {
                         eased.await;
                     }
                     match spread.outcome().await {
+                        PublishOutcome::Accepted { matched: false } if !reached => Err(PublishOutcome::NoReceiver),
                         PublishOutcome::Accepted { .. } => Ok(()),
                         verdict => Err(verdict),
                     }

@@ -9,22 +9,23 @@ use crate::{
         outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress, REJECTED_LATE, require_lease},
         shared::unserved_locally,
     },
-    inboxes::write::CAPACITY_TIMEOUT,
     permissions::target_client,
-    publish::{Publisher, origin::Origin},
+    publish::{
+        Publisher,
+        origin::Origin,
+        unrouted::{Turn, Unrouted},
+    },
 };
 use futures_util::FutureExt as _;
-use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks};
-use rollcall_inbox::counted_bytes;
+use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks, mutants::Mutant};
+use rollcall_routing::PatternMatch;
 use rollcall_session::PublishOutcome;
 use rollcall_types::{Incarnation, Message, QoS, QueuePolicy};
 use std::{
-    collections::HashSet,
     pin::Pin,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll, Waker},
 };
-use tokio::sync::oneshot;
 
 /// The size of the messages that wait to be routed at which their publisher is no longer read: of one publisher, and of
 /// all.
@@ -41,8 +42,8 @@ struct LocalResult {
 }
 
 impl Publisher {
-    /// Step 6: Routes the message to all subscribers. If it must wait for expensive conditions first, it does so in the
-    /// background, so that the client's connection is still read.
+    /// Step 6: Routes the message to all subscribers. If it must wait for lookups or expensive conditions first, it does
+    /// so in the background, so that the client's connection is still read.
     pub(super) fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
         let _routing = self.inboxes.routing.enter();
         let tagged = self.inboxes.tagger.tag(message);
@@ -58,52 +59,32 @@ impl Publisher {
                 this.route(&from, &message)
             })));
         }
-        if own == 0
-            && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher))
+        if (own == 0 || Mutant::WaitingMessagesOvertaken.is_on())
+            && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher), None)
         {
             return progress;
         }
-        // In the background, this message could time out while the source's next one succeeds.
-        if from.is_source() {
-            return PublishProgress::Preparing(self.route_in_turn(from, message));
-        }
-        let (this, origin, queued, (dispatched, progress)) =
-            (self.clone(), from.clone(), message.clone(), oneshot::channel());
-        unrouted.push(publisher.cloned(), (counted_bytes(message) as usize, HashSet::new()), async move {
-            let mut progress = this.route_in_turn(&origin, &queued).await;
-            while let PublishProgress::Preparing(step) = progress {
-                progress = step.await;
-            }
-            let _ = dispatched.send(progress);
-        });
-        let deliveries = Box::pin(async move {
-            match progress.await.map_err(|_| PublishOutcome::Failed)?.outcome().await {
-                PublishOutcome::Accepted { .. } => Ok(()),
-                failure => Err(failure),
-            }
-        });
-        PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
+        Unrouted::new(self, from, message).route_later(own == 0)
     }
 
-    /// Routes a message that no earlier message of its publisher is still ahead of.
-    fn route_in_turn<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PreDispatchFuture {
-        let (this, from, message) = (self.clone(), from.clone(), message.clone());
-        PreDispatchFuture(Box::pin(async move {
-            this.evaluator
-                .run(&message, Some(from.client_id()), |fields| {
-                    let _routing = this.inboxes.routing.enter();
-                    this.try_route(&from, fields)
-                })
-                .await
-        }))
-    }
-
-    /// Returns `None` if the conditions of shared subscriptions and inboxes must be evaluated first.
-    fn try_route<O: Origin>(self: &Arc<Self>, from: &O, fields: &MessageFields<'_>) -> Option<PublishProgress> {
+    /// Returns `None` if the conditions of shared subscriptions and inboxes must be evaluated first. Without `turn`, it
+    /// also does so if a client must be looked up.
+    pub(super) fn try_route<O: Origin>(
+        self: &Arc<Self>,
+        from: &O,
+        fields: &MessageFields<'_>,
+        turn: Option<&Turn>,
+    ) -> Option<PublishProgress> {
         let message = fields.message();
         self.delivery.can_route(&message.topic, fields).then_some(())?;
-        let spread = self.peers.plan_fan_out(&message.topic, message.qos, from.client_hash(), fields);
-        if_complete(fields, spread).map(|spread| self.route_as_planned(from, fields, spread))
+        let narrow = |found: &mut PatternMatch| {
+            let Some(turn) = turn else { return self.locator.try_narrow(from.incarnation(), found) };
+            turn.locations.narrow(found);
+            true
+        };
+        let spread =
+            self.peers.plan_narrowed_fan_out(&message.topic, message.qos, from.client_hash(), fields, &narrow)?;
+        if_complete(fields, spread).map(|spread| self.route_as_planned(from, fields, spread, turn))
     }
 
     /// If the queue to a peer or an inbox group is full, this first waits for capacity, which slows the publisher down.
@@ -112,6 +93,7 @@ impl Publisher {
         from: &O,
         fields: &MessageFields<'_>,
         spread: FanOut,
+        turn: Option<&Turn>,
     ) -> PublishProgress {
         let message = fields.message();
         let mut spread = spread.with_publisher(from.client_id());
@@ -145,13 +127,7 @@ impl Publisher {
             None => self.inboxes.wait_for_capacity(wanting.iter().map(|(group, _)| *group).chain(spooling)),
         };
         if let Some(room) = room {
-            let (this, from, message) = (self.clone(), from.clone(), message.clone());
-            return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
-                match tokio::time::timeout(CAPACITY_TIMEOUT, room).await {
-                    Ok(()) => this.route_in_turn(&from, &message).await,
-                    Err(_) => PublishProgress::Complete(PublishOutcome::Failed),
-                }
-            })));
+            return Unrouted::new(self, from, message).route_after(room, turn.cloned());
         }
         let Some(noted) = noted else {
             // Write to the inboxes before routing to the nodes. If a subscription changes to QoS 0 concurrently, that

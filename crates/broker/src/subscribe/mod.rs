@@ -40,7 +40,9 @@ use crate::{
     },
     wills::catch_up::FeedCatchUp,
 };
-use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, RateLimitedPacket, RefusedAction, SubscriptionChange};
+use rollcall_contracts::{
+    Admission, CapacityLimit, LeaseGate, PresenceStore, RateLimitedPacket, RefusedAction, SubscriptionChange,
+};
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
 use rollcall_types::{IdPattern, Subscription};
 use std::{num::NonZeroU32, sync::Arc};
@@ -57,6 +59,7 @@ pub struct UnsubscribeRateLimited {
 pub struct SubscribeHandler {
     config: Arc<BrokerConfig>,
     metrics: Arc<Metrics>,
+    store: Arc<dyn PresenceStore>,
     lease: Arc<dyn LeaseGate>,
     admission: Arc<dyn Admission>,
     peer_client: PeerClient,
@@ -91,6 +94,7 @@ impl SubscribeHandler {
         Arc::new(SubscribeHandler {
             config: resources.config.clone(),
             metrics: resources.metrics.clone(),
+            store: resources.store.clone(),
             lease: resources.lease.clone(),
             admission: resources.admission.clone(),
             peer_client: resources.peer_client.clone(),

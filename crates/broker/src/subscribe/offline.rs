@@ -44,6 +44,11 @@ impl SubscribeHandler {
                 .await
                 .map_err(|_| ControlError::Unavailable { may_have_happened: false })?;
         }
+        // The last connection may have ended before all nodes learned that the client has an inbox.
+        let invalidated = self.store.invalidate_location(session.client_id.clone());
+        if timeout(self.inboxes.change_timeout(), invalidated).await != Ok(true) {
+            return Err(ControlError::Unavailable { may_have_happened: false });
+        }
         let retained = (*qos > QoS::AtMostOnce && split_shared(filter).is_none()).then(RetainedOffset::default);
         let step = InboxMaintenance::Subscribe(Box::new(OfflineSubscribe {
             client_id: session.client_id.clone(),

@@ -4,7 +4,7 @@ use crate::{CallError, KeepAliveError, RoutePropagation, WillGuard, WillRecipien
 use async_trait::async_trait;
 use futures_util::future::{Either, Ready, ready};
 use rollcall_inbox::Recipients;
-use rollcall_routing::{ConditionCheck, IgnoreConditions};
+use rollcall_routing::{ConditionCheck, IgnoreConditions, PatternMatch};
 use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, Message, NodeId, NodeName, QoS};
 use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
@@ -123,6 +123,25 @@ pub trait PeerPublisher: Send + Sync + 'static {
     /// to inbox groups. `check` evaluates the conditions of shared subscriptions and of subscriptions in inboxes. If
     /// it [is incomplete](ConditionCheck::is_incomplete) afterwards, the result must not be used.
     fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64, check: &dyn ConditionCheck) -> FanOut;
+
+    /// Like [`Self::plan_fan_out`], which includes every node that announced a matching pattern. Here `narrow` may remove
+    /// destinations from each match. If it returns false or `check` is incomplete, the result is `None` and the call has
+    /// had no effect. `narrow` must not block or change routes.
+    fn plan_narrowed_fan_out(
+        &self,
+        topic: &str,
+        qos: QoS,
+        client_hash: u64,
+        check: &dyn ConditionCheck,
+        _narrow: &dyn Fn(&mut PatternMatch) -> bool,
+    ) -> Option<FanOut> {
+        Some(self.plan_fan_out(topic, qos, client_hash, check))
+    }
+
+    /// Returns the clients that the topic names through the pattern routes of other nodes and of inbox groups.
+    fn pattern_matches(&self, _topic: &str, _qos: QoS) -> Vec<PatternMatch> {
+        Vec::new()
+    }
 
     /// Computes which nodes and inbox groups receive a QoS 1 or 2 event about one client. All nodes that know the same
     /// members of a shared subscription choose the same node for it, so the subscription receives that client's events

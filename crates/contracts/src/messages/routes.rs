@@ -1,7 +1,7 @@
 //! Interfaces through which a broker announces its subscriptions to other nodes and learns those of the inbox groups.
 
 use rollcall_inbox::Route;
-use rollcall_types::{IdPattern, InboxGroup, LogIndex};
+use rollcall_types::{ClientId, IdPattern, InboxGroup, LogIndex};
 use std::pin::Pin;
 
 /// Resolves once every other live node has received the earlier route announcements; false if a node is unreachable.
@@ -56,6 +56,11 @@ pub trait InboxRouteSink: Send + Sync + 'static {
 
 /// Reports how far the nodes have applied the routes of the inbox groups.
 pub trait InboxRouteProgress: Send + Sync + 'static {
+    /// Returns the only group that can have the client's inbox, or `None` if any group can.
+    fn group_of(&self, _client_id: &ClientId) -> Option<InboxGroup> {
+        None
+    }
+
     /// Implements `PeerPublisher::inbox_routes_pending`.
     fn pending(&self) -> Option<RoutePropagation>;
 

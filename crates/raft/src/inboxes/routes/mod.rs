@@ -22,7 +22,7 @@ use progress::Progress;
 use propagation::PropagationCheck;
 use rollcall_contracts::{InboxRouteProgress, InboxRouteSink, PeerCall, RoutePropagation};
 use rollcall_proto::Kind;
-use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex};
+use rollcall_types::{ClientId, GroupId, InboxGroup, Incarnation, LogIndex};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
@@ -95,6 +95,10 @@ impl InboxRoutes {
 }
 
 impl InboxRouteProgress for InboxRoutes {
+    fn group_of(&self, client_id: &ClientId) -> Option<InboxGroup> {
+        Some(InboxGroup::for_partition(self.groups.partition_of(client_id)))
+    }
+
     fn pending(&self) -> Option<RoutePropagation> {
         if self.catch_up.is_done() {
             return None;

@@ -1,0 +1,153 @@
+//! Finds the node and inbox of the client that a topic names through a pattern route, such as `devices/{id}/#`.
+//!
+//! A location must cover every subscription that was acknowledged before the message arrived. It has three sources:
+//!
+//! * The client's connection on this node. A later connection gets no SUBACK until this node knows of the takeover.
+//! * The cache of watched clients (`cache.rs`, `watches.rs`). A later connection gets no SUBACK until this node has
+//!   dropped the cached location.
+//! * A linearizable read of the client's record that starts after the message arrived (`lookups.rs`).
+//!
+//! Without a location, the message goes to every node that announced the pattern.
+
+pub(crate) mod cache;
+mod lookups;
+mod watches;
+
+use crate::{
+    connection::registry::Registry,
+    locations::{
+        cache::LocationCache,
+        lookups::{LookupQueue, LookupWorker, PendingLookup},
+        watches::Watcher,
+    },
+    resources::Resources,
+};
+use parking_lot::Mutex;
+use rollcall_contracts::{PeerPublisher, mutants::Mutant};
+use rollcall_presence::Location;
+use rollcall_routing::PatternMatch;
+use rollcall_types::{ClientId, Incarnation, PartitionId, QoS, partition_of};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// The clients that one node watches. Messages to further clients need a lookup each.
+const WATCHES_MAX: usize = 262_144;
+
+pub(crate) struct Locator {
+    peers: Arc<dyn PeerPublisher>,
+    registry: Arc<Registry>,
+    cache: Arc<LocationCache>,
+    partitions: u16,
+    /// Indexed by partition, so that a partition without a leader delays no other one.
+    queues: Vec<Arc<LookupQueue>>,
+    workers: Mutex<Vec<(LookupWorker, Watcher)>>,
+}
+
+/// The locations that were found for one message.
+#[derive(Clone, Default)]
+pub(crate) struct Locations(Vec<(ClientId, Location)>);
+
+/// The lookups for one message. They make progress without being polled.
+#[derive(Default)]
+pub(crate) struct PendingLocations {
+    known: Locations,
+    lookups: Vec<PendingLookup>,
+}
+
+impl Locator {
+    pub(crate) fn new(resources: &Resources, cache: &Arc<LocationCache>) -> Arc<Self> {
+        let partitions = resources.store.partition_count();
+        let lane = |partition| {
+            let (queue, requests) = LookupQueue::new();
+            let (watcher, busy) =
+                Watcher::new(resources, partition, cache, &queue, WATCHES_MAX / usize::from(partitions));
+            let worker = LookupWorker::new(resources, partition, cache, (&queue, requests), busy);
+            (queue, (worker, watcher))
+        };
+        let (queues, workers) = (0..partitions).map(PartitionId).map(lane).unzip();
+        Arc::new(Locator {
+            peers: resources.peers.clone(),
+            registry: resources.registry.clone(),
+            cache: cache.clone(),
+            partitions,
+            queues,
+            workers: Mutex::new(workers),
+        })
+    }
+
+    /// Serves lookups until the result is dropped. Only the first call has any effect.
+    pub(crate) fn spawn_tasks(&self) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        for (worker, watcher) in self.workers.lock().drain(..) {
+            tasks.spawn(worker.run());
+            tasks.spawn(watcher.run());
+        }
+        tasks
+    }
+
+    /// Removes the destinations that do not have the client. Returns false if that needs a lookup.
+    pub(crate) fn try_narrow(&self, incarnation: Incarnation, found: &mut PatternMatch) -> bool {
+        self.known_location(incarnation, found).map(|location| narrow(found, location)).is_some()
+    }
+
+    /// Starts the lookups that a message with this topic and QoS needs.
+    pub(crate) fn begin(&self, incarnation: Incarnation, topic: &str, qos: QoS) -> PendingLocations {
+        let mut pending = PendingLocations::default();
+        for found in self.peers.pattern_matches(topic, qos) {
+            if let Some(location) = self.known_location(incarnation, &found) {
+                pending.known.0.push((found.client_id, location));
+            } else if let Some(queue) =
+                self.queues.get(usize::from(partition_of(found.client_id.as_str(), self.partitions).0))
+            {
+                pending.lookups.extend(queue.submit(found.client_id));
+            }
+        }
+        pending
+    }
+
+    /// Only `incarnation` counts, because other nodes stop notifying an incarnation once it is fenced.
+    fn known_location(&self, incarnation: Incarnation, found: &PatternMatch) -> Option<Location> {
+        self.cache.get(&found.client_id, incarnation).or_else(|| {
+            let connection = self.registry.connection_of(&found.client_id)?;
+            let session = &connection.session;
+            // Only after a claim with a history is every later claim that creates an inbox reported to this node.
+            let may_have_inbox = session.has_inbox() || !session.revocations.are_known();
+            if may_have_inbox && !session.has_inbox() && !found.inboxes.is_empty() {
+                return None;
+            }
+            (connection.incarnation == incarnation && connection.needs_release())
+                .then_some(Location { node: None, may_have_inbox })
+        })
+    }
+}
+
+impl PendingLocations {
+    pub(crate) fn has_lookups(&self) -> bool {
+        !self.lookups.is_empty()
+    }
+
+    /// Waits for the lookups. The result omits those that failed.
+    pub(crate) async fn finish(mut self) -> Locations {
+        for lookup in self.lookups {
+            self.known.0.extend(lookup.finish().await);
+        }
+        self.known
+    }
+}
+
+impl Locations {
+    /// Removes the destinations that do not have the client. All of them remain if its lookup failed, or if the pattern
+    /// was announced after the lookups had started.
+    pub(crate) fn narrow(&self, found: &mut PatternMatch) {
+        match self.0.iter().find(|(client_id, _)| *client_id == found.client_id) {
+            Some((_, location)) => narrow(found, *location),
+            None if Mutant::FailedLookupMeansOffline.is_on() => narrow(found, Location::default()),
+            None => {}
+        }
+    }
+}
+
+fn narrow(found: &mut PatternMatch, location: Location) {
+    found.nodes.retain(|node| Some(*node) == location.node);
+    found.inboxes.retain(|_| location.may_have_inbox);
+}

@@ -1,0 +1,140 @@
+//! A message that must wait before it is routed: for lookups, for conditions, or for its publisher's earlier messages.
+//!
+//! Its lookups start when it arrives, so those of consecutive messages overlap. Its recipients are chosen once, when all
+//! earlier messages of the publisher are routed.
+
+use crate::{
+    delivery::outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress},
+    inboxes::write::CAPACITY_TIMEOUT,
+    locations::{Locations, PendingLocations},
+    publish::{Publisher, origin::Origin},
+};
+use rollcall_contracts::{CapacityWait, MessageFields};
+use rollcall_inbox::counted_bytes;
+use rollcall_session::PublishOutcome;
+use rollcall_types::{Message, QoS, QueuePolicy};
+use std::{
+    collections::HashSet,
+    sync::{Arc, atomic::Ordering},
+};
+use tokio::{sync::oneshot, time::timeout};
+
+/// The state of a message that no earlier message of its publisher is still ahead of.
+#[derive(Clone)]
+pub(super) struct Turn {
+    pub(super) locations: Locations,
+    /// True if the publisher's later messages may already be accepted.
+    is_queued: bool,
+}
+
+pub(super) struct Unrouted<O> {
+    publisher: Arc<Publisher>,
+    from: O,
+    message: Arc<Message>,
+}
+
+impl<O: Origin> Unrouted<O> {
+    pub(super) fn new(publisher: &Arc<Publisher>, from: &O, message: &Arc<Message>) -> Self {
+        Unrouted { publisher: publisher.clone(), from: from.clone(), message: message.clone() }
+    }
+
+    /// `is_first` is true if none of the publisher's messages is waiting.
+    pub(super) fn route_later(self, is_first: bool) -> PublishProgress {
+        let pending = self.begin_lookups();
+        let caller_waits = match self.from.is_source() {
+            // A source repeats a rejected message, so its next one must not be accepted yet.
+            true => !pending.has_lookups() || self.publisher.config.queue_policy == QueuePolicy::Reject,
+            // Concurrent HTTP requests have no order, even if they use one client id.
+            false => pending.has_lookups() && self.from.connection().is_none(),
+        };
+        if !(is_first && caller_waits) {
+            return self.enqueue(pending);
+        }
+        preparing(async move { self.route(Turn { locations: pending.finish().await, is_queued: false }).await })
+    }
+
+    fn begin_lookups(&self) -> PendingLocations {
+        self.publisher.locator.begin(self.from.incarnation(), &self.message.topic, self.message.qos)
+    }
+
+    /// Routes the message in the background, so that the publisher's connection is still read.
+    fn enqueue(self, pending: PendingLocations) -> PublishProgress {
+        let (unrouted, (dispatched, progress)) = (self.publisher.delivery.unrouted.clone(), oneshot::channel());
+        let (client_id, bytes) = (self.from.client_id().clone(), counted_bytes(&self.message) as usize);
+        unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {
+            let turn = Turn { locations: pending.finish().await, is_queued: true };
+            if self.follows_abandoned_message() {
+                return;
+            }
+            let mut progress = self.route(turn).await;
+            while let PublishProgress::Preparing(step) = progress {
+                progress = step.await;
+            }
+            let _ = dispatched.send(progress);
+        });
+        let deliveries = Box::pin(async move {
+            match progress.await.map_err(|_| PublishOutcome::Failed)?.outcome().await {
+                PublishOutcome::Accepted { matched: true } => Ok(()),
+                other => Err(other),
+            }
+        });
+        PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
+    }
+
+    fn follows_abandoned_message(&self) -> bool {
+        self.message.qos > QoS::AtMostOnce
+            && self.from.connection().is_some_and(|from| from.has_abandoned_publish.load(Ordering::Relaxed))
+    }
+
+    fn route(self, turn: Turn) -> PreDispatchFuture {
+        let Unrouted { publisher, from, mut message } = self;
+        PreDispatchFuture(Box::pin(async move {
+            // This repeats at most once, because a message is tagged only once.
+            loop {
+                let attempt = |fields: &MessageFields<'_>| {
+                    let _routing = publisher.inboxes.routing.enter();
+                    // A subscription may have started to change its delivery path while the message waited.
+                    match publisher.inboxes.tagger.tag(fields.message()) {
+                        Some(tagged) => Some(Err(tagged)),
+                        None => publisher.try_route(&from, fields, Some(&turn)).map(Ok),
+                    }
+                };
+                let routed = publisher.evaluator.run(&message, Some(from.client_id()), attempt).await;
+                match routed {
+                    Ok(progress) => return progress,
+                    Err(tagged) => message = tagged,
+                }
+            }
+        }))
+    }
+
+    /// Routes the message again once a full inbox group has capacity.
+    pub(super) fn route_after(self, capacity: CapacityWait, turn: Option<Turn>) -> PublishProgress {
+        preparing(async move {
+            let has_capacity = timeout(CAPACITY_TIMEOUT, capacity).await.is_ok();
+            match turn {
+                Some(turn) if has_capacity || (turn.is_queued && !self.try_abandon()) => self.route(turn).await,
+                None if has_capacity => {
+                    let locations = self.begin_lookups().finish().await;
+                    self.route(Turn { locations, is_queued: false }).await
+                }
+                _ => PublishProgress::Complete(PublishOutcome::Failed),
+            }
+        })
+    }
+
+    /// Returns false if the queued message must keep waiting, because its retry would follow later messages. That wait
+    /// ends with the publisher's connection or this node's lease.
+    fn try_abandon(&self) -> bool {
+        let Some(connection) = self.from.connection() else {
+            return !self.from.is_source() || !self.publisher.lease.may_serve(self.from.incarnation());
+        };
+        let is_closed = !connection.may_send();
+        connection.has_abandoned_publish.fetch_or(is_closed, Ordering::Relaxed);
+        is_closed
+    }
+}
+
+fn preparing(step: impl Future<Output = PublishProgress> + Send + 'static) -> PublishProgress {
+    PublishProgress::Preparing(PreDispatchFuture(Box::pin(step)))
+}
