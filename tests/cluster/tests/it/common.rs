@@ -14,6 +14,11 @@ pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 /// A user name and its password.
 pub(crate) type Account<'a> = (&'a str, &'a str);
 
+/// Returns the number in an environment variable that scales a scenario.
+pub(crate) fn size(variable: &str) -> Option<usize> {
+    std::env::var(variable).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{variable} must be a number")))
+}
+
 /// Whether networks can be cut here; if not, the scenario is named as left out.
 pub(crate) fn has_namespaces(scenario: &str) -> bool {
     tools::available(scenario, "root and `ip netns`", tools::namespaces())

@@ -4,10 +4,13 @@
 //! `cargo xtask upgrade` builds the release before and names it in `ROLLCALL_BIN_BEFORE`. Without it all programs are the one
 //! under test: a rolling restart under the same load. What does not belong here: bytes by themselves, which the crates that
 //! own them keep.
+//!
+//! `ROLLCALL_NODES` sets the size. With more nodes than replicas, the load includes devices with their own subscriptions.
 
+mod devices;
 mod load;
 
-use crate::common::next_message;
+use crate::common::{next_message, size};
 use crate::rules::format_gate;
 use load::{Load, attempt};
 use rollcall_test_cluster::http::{self, basic};
@@ -143,7 +146,10 @@ fn going_back_is_refused(cluster: &mut Cluster, place: usize, before: &Path) {
 #[test]
 fn a_rolling_upgrade_loses_nothing_acknowledged() {
     let before: Option<PathBuf> = binary::rollcall_before();
-    let mut cluster = Cluster::start(Options { program: before.clone(), ..Options::beside_others() });
+    let nodes = size("ROLLCALL_NODES").unwrap_or(3);
+    let options = Options { nodes, program: before.clone(), ..Options::beside_others() };
+    let is_scaled_out = nodes > usize::from(options.replicas);
+    let mut cluster = Cluster::start(options);
     // Nodes of one release alone are what each round begins and ends with. The first keeps a way back.
     let rounds: &[(Option<&Path>, bool)] = match &before {
         Some(before) => &[(None, true), (Some(before), false), (None, false)],
@@ -154,7 +160,12 @@ fn a_rolling_upgrade_loses_nothing_acknowledged() {
     let load = Load::new(&addresses, cluster.offline_within());
     let mut kept = Kept { step: 0, retained: BTreeMap::new() };
     std::thread::scope(|scope| {
-        let running = load.start(scope);
+        let mut running = load.start(scope);
+        // The devices must never lose a session, which the oldest releases do not guarantee.
+        if is_scaled_out && had_format_7 {
+            let load = &load;
+            (0..nodes).for_each(|home| running.add(scope.spawn(move || devices::run(load, home))));
+        }
         for (program, keep_way_back) in rounds {
             for place in 0..cluster.nodes.len() {
                 cluster.nodes[place].unset_variable(KEEP_WAY_BACK.0);

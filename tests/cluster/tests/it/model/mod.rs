@@ -1,4 +1,4 @@
-//! A model-based test of the broker, on three real nodes.
+//! A model-based test of the broker, on three real nodes or as many as `ROLLCALL_NODES` sets.
 //!
 //! The generator turns a seed into client and operator operations. The driver runs them, and the clients record a history. The
 //! reference model replays it and decides for each message and recipient whether it must, may or must not arrive. A seed fixes
@@ -53,6 +53,7 @@ fn run_seed(seed: u64) {
 /// Returns the history, or panics if it breaks a rule.
 fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
     let mut cluster = operator::start_cluster(plan.queue_full);
+    let nodes = cluster.nodes.len();
     if plan.operations.iter().any(|one| matches!(one, Operation::Client(_, Action::SubscribeWhere { .. }))) {
         crate::rules::await_format_7(&cluster);
     }
@@ -72,7 +73,7 @@ fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
     let events: String = history.iter().map(|event| format!("{event:?}\n")).collect();
     std::fs::write(&file, events).unwrap();
     panic!(
-        "{operations}\nseed {seed} ({:?}) breaks these rules:\n{violations}History: {}\nRun it again: cargo xtask model --seed {seed}",
+        "{operations}\nseed {seed} ({:?}) breaks these rules:\n{violations}History: {}\nRun it again: cargo xtask model --seed {seed} --nodes {nodes}",
         plan.queue_full,
         file.display()
     );

@@ -4,7 +4,7 @@ use super::history::{Counters, Event};
 use super::plan::{CLIENTS, QUEUE_LIMIT, QueueFull, name};
 use super::session::matches;
 use super::shared::{Shared, TENANT, tenant_password};
-use crate::common::{cli, json_of, outcome};
+use crate::common::{cli, json_of, outcome, size};
 use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
 use rollcall_test_cluster::deadline::until;
 use rollcall_test_cluster::http::{self, basic};
@@ -20,6 +20,7 @@ const POLICY: &str = "policies/denied-topic";
 
 pub(super) fn start_cluster(queue_full: QueueFull) -> Cluster {
     Cluster::start(Options {
+        nodes: size("ROLLCALL_NODES").unwrap_or(3),
         limits: &[
             ("client_queue_messages", QUEUE_LIMIT),
             ("client_inflight", 64),

@@ -1,6 +1,6 @@
 //! A large cluster loses nodes one after another, and gets them back. `ROLLCALL_NODES` sets its size.
 
-use crate::common::{assert_hears, cli, outcome};
+use crate::common::{assert_hears, cli, outcome, size};
 use crate::inboxes::devices::Fleet;
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::mqtt::Connection;
@@ -30,7 +30,7 @@ fn assert_all_serve(cluster: &Cluster, devices: &mut BTreeMap<usize, Connection>
 
 #[test]
 fn a_large_cluster_loses_four_nodes_one_after_another_and_recovers() {
-    let nodes = std::env::var("ROLLCALL_NODES").map_or(LOSSES + 3, |count| count.parse().unwrap());
+    let nodes = size("ROLLCALL_NODES").unwrap_or(LOSSES + 3);
     let mut cluster = Cluster::start(Options {
         nodes,
         partitions: 6,

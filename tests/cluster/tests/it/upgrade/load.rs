@@ -21,7 +21,7 @@ use std::thread::{Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 /// Anything that a client tries again is done within this.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// So often does a holder ask all nodes before it leaves.
 const ROUNDS_HELD: usize = 20;
 /// Both have numbers of their own.
@@ -41,7 +41,7 @@ pub(super) fn connected(to: SocketAddr, client: &str) -> Result<Connection, Stri
 
 /// What the clients share.
 pub(super) struct Load<'a> {
-    nodes: &'a [Addresses],
+    pub(super) nodes: &'a [Addresses],
     /// A connection's end is known everywhere within this.
     offline_within: Duration,
     over: AtomicBool,
@@ -70,7 +70,12 @@ impl Drop for Running<'_, '_> {
     }
 }
 
-impl Running<'_, '_> {
+impl<'scope> Running<'_, 'scope> {
+    /// Adds a client that exits once the load is over.
+    pub(super) fn add(&mut self, client: ScopedJoinHandle<'scope, ()>) {
+        self.others.push(client);
+    }
+
     /// Fails when one of the clients has found a fault.
     pub(super) fn still_goes_on(&self) {
         let ended = self.publishers.iter().chain(&self.others).any(ScopedJoinHandle::is_finished);
@@ -126,7 +131,7 @@ impl<'a> Load<'a> {
         self.last_answer.lock().unwrap().1
     }
 
-    fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.over.load(SeqCst)
     }
 
@@ -147,7 +152,7 @@ impl<'a> Load<'a> {
     }
 
     /// A clean connection to the first node that lets the client in, from this one on.
-    fn anywhere(&self, from: usize, client: &str) -> Connection {
+    pub(super) fn anywhere(&self, from: usize, client: &str) -> Connection {
         let mut place = from;
         attempt("a client is let in somewhere", || {
             place += 1;
@@ -285,7 +290,7 @@ fn topic(level: usize) -> String {
 }
 
 /// Publishes and waits until the node has taken charge; false where that is not known.
-fn acknowledged(connection: &mut Connection, topic: &str, payload: &str, qos: u8) -> bool {
+pub(super) fn acknowledged(connection: &mut Connection, topic: &str, payload: &str, qos: u8) -> bool {
     if connection.send_publish(topic, payload.as_bytes(), qos, 1).is_err() {
         return false;
     }
