@@ -9,6 +9,7 @@
 
 mod access;
 mod alarms;
+mod bystander;
 mod common;
 mod demo;
 mod faults;

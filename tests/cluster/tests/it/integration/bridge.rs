@@ -1,10 +1,11 @@
 //! A bridge from three nodes to Mosquitto, with one MQTT 3.1.1 connection for both directions.
 
-use super::status::{await_format_8, run};
+use super::status::run;
 use super::systems::{Mosquitto, Target as _};
 use super::{await_sink, connect, get, put_everywhere, start};
 use crate::inboxes::devices::{WITHIN, next_packet};
 use crate::rules::{api, client::Client};
+use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::mqtt::{Connection, Publish, Version};
 use rollcall_test_cluster::{Options, deadline};
 use serde_json::{Value, json};

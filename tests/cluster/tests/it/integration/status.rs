@@ -3,8 +3,8 @@
 use super::{await_sink, connect, get, http_target, put, start};
 use crate::common::{cli, json_of, outcome};
 use crate::inboxes::devices::WITHIN;
-use crate::rules::api;
 use rollcall_test_cluster::config::{ADMIN, USER};
+use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::http_target::HttpTarget;
 use rollcall_test_cluster::mqtt::{Connection, Version, properties, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline, http};
@@ -41,13 +41,6 @@ pub(super) fn run(cluster: &Cluster, place: usize, arguments: &[&str]) {
 }
 
 /// Waits until the cluster has adopted the format that resyncs need.
-pub(super) fn await_format_8(cluster: &Cluster) {
-    deadline::until("format 8 is adopted", WITHIN, || {
-        let response = api(cluster, 0, "PUT", "user-limits/probe", &json!({"username": "probe", "queue_messages": 1}));
-        if response.status < 300 { Ok(()) } else { Err(response.text()) }
-    });
-}
-
 struct Consumer {
     target: HttpTarget,
     statuses: Statuses,

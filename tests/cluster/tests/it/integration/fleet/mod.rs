@@ -4,12 +4,13 @@
 mod monitor;
 mod sinks;
 
-use super::status::{await_format_8, compare, run};
+use super::status::{compare, run};
 use super::systems::Target as _;
 use super::{await_sink, get};
 use crate::fleet::bench::{Bench, CONNECTED};
 use crate::fleet::scale;
 use monitor::Monitor;
+use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline};
 use sinks::{ALL, HEALTHY, Kind, Sinks};
 use std::time::{Duration, Instant};
