@@ -8,12 +8,10 @@ use crate::idle;
 use crate::lasting::{self, LastingFault};
 use crate::membership;
 use crate::packets;
+use crate::placement::{PARTITIONS, Placement, REPLICAS, Target};
 use crate::system::{self, SystemFault};
-use rand::Rng;
 use rand::rngs::StdRng;
-use rollcall_test_cluster::Cluster;
-use rollcall_test_cluster::cluster::READY_WITHIN;
-use rollcall_test_cluster::{deadline, metrics};
+use rollcall_test_cluster::{Cluster, metrics};
 use std::time::Duration;
 
 pub use crate::lasting::last;
@@ -44,19 +42,6 @@ const PAUSES: usize = 3;
 const BACKLOG_MESSAGES: u16 = 400;
 const BACKLOG_MESSAGE_BYTES: usize = 50_000;
 
-/// Whom a fault is aimed at.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Target {
-    /// The leader of the cluster group.
-    Leader,
-    /// One of the others.
-    Follower,
-    /// The node that leads most inbox groups.
-    InboxLeader,
-    /// One of the others.
-    InboxFollower,
-}
-
 /// The limits of a cell, and what is queued before its fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Setting {
@@ -83,7 +68,7 @@ pub enum Kind {
     Pause(Target, f32),
     /// `kill -9` of one node, while whoever leads the cluster group then stands still again and again.
     KillUnderPauses(Target),
-    /// `kill -9` of one node, while the disk of another follower hangs: nobody can commit the death.
+    /// `kill -9` of one node, while the disks of other followers hang: the cluster group cannot commit the death.
     KillBesideHungDisk(Target),
     /// One node without its peers; its clients still reach it.
     Isolate(Target),
@@ -95,7 +80,7 @@ pub enum Kind {
     Undialled(Target),
     /// What a node sends arrives in time; what the others send to it takes so many milliseconds.
     HearsLate(Target, u64),
-    /// Two nodes do not hear each other; both hear the third.
+    /// Two replicas of a partition cannot reach each other; both reach all other nodes.
     Bridge,
     /// A node without its clients; its peers still reach it.
     ClientsCut(Target),
@@ -135,7 +120,7 @@ pub enum Kind {
     IdleThenHandOver(Target),
     /// `kill -9` of all nodes while the cluster is idle and expiries run, and again under traffic.
     IdleThenKillAll,
-    /// Two nodes get an empty disk, one after the other.
+    /// Two replicas of a partition get an empty disk, one after the other.
     ReplaceTwoDisks(Target),
 }
 
@@ -247,6 +232,11 @@ impl Cell {
         }
     }
 
+    /// Returns the number of partitions. Replicas move to a new node only from a node that has several.
+    pub(crate) fn partitions(&self, nodes: usize) -> u16 {
+        if nodes > REPLICAS && matches!(self.kind, Kind::GrowAndShrink(_)) { 2 * PARTITIONS } else { PARTITIONS }
+    }
+
     /// Whether the other nodes must serve while its fault lasts.
     #[must_use]
     pub fn is_contained(&self) -> bool {
@@ -264,8 +254,8 @@ impl Cell {
     }
 
     /// Chooses the target, and does what must be done to it before the traffic begins.
-    pub fn prepare(&self, cluster: &mut Cluster, random: &mut StdRng) -> usize {
-        let target = self.target(cluster, random);
+    pub(crate) fn prepare(&self, cluster: &mut Cluster, placement: &Placement, random: &mut StdRng) -> usize {
+        let target = placement.choose(self.target(), cluster, random);
         match self.kind {
             Kind::System(_, fault) => system::prepare(fault, cluster, target),
             Kind::IsolateWithOtherLease(_) => {
@@ -280,9 +270,7 @@ impl Cell {
         target
     }
 
-    fn target(&self, cluster: &Cluster, random: &mut StdRng) -> usize {
-        let leader = cluster.leader();
-        let others = cluster.others(leader);
+    fn target(&self) -> Target {
         match self.kind {
             Kind::Kill(target)
             | Kind::LoseMembers(target)
@@ -307,19 +295,14 @@ impl Cell {
             | Kind::Lasting(target, _)
             | Kind::IdleThenHandOver(target)
             | Kind::ReplaceTwoDisks(target)
-            | Kind::System(target, _) => match target {
-                Target::Leader => leader,
-                Target::Follower => others[random.random_range(0..others.len())],
-                Target::InboxLeader => inbox_leader(cluster),
-                Target::InboxFollower => cluster.others(inbox_leader(cluster))[random.random_range(0..others.len())],
-            },
+            | Kind::System(target, _) => target,
             Kind::KillAll
             | Kind::IdleThenKillAll
             | Kind::Bridge
             | Kind::Loss(_)
             | Kind::Delay(..)
             | Kind::Rolling
-            | Kind::PowerLoss => random.random_range(0..cluster.nodes.len()),
+            | Kind::PowerLoss => Target::PartitionLeader,
         }
     }
 
@@ -334,12 +317,13 @@ impl Cell {
     pub(crate) fn strike(
         &self,
         cluster: &mut Cluster,
+        placement: &Placement,
         target: usize,
         recorder: &Recorder,
         backlog: Option<&mut Backlog>,
     ) {
         let from_ns = recorder.now();
-        let nodes = cluster.nodes.len();
+        let (nodes, next) = (cluster.nodes.len(), placement.neighbours(target)[0]);
         match self.kind {
             Kind::Kill(_) => {
                 cluster.nodes[target].kill();
@@ -352,7 +336,6 @@ impl Cell {
                 cluster.nodes[target].start();
                 recorder.fault(self.line(cluster.nodes[target].name.clone(), from_ns, recorder.now()));
                 // A majority must be there when the next one goes.
-                let next = (target + 1) % nodes;
                 cluster.wait_node_ready(target);
                 let network = cluster.network.as_ref().expect("the cell has a network");
                 let cut_ns = recorder.now();
@@ -377,10 +360,9 @@ impl Cell {
                 cluster.nodes[target].start();
             }
             Kind::KillBesideHungDisk(_) => {
-                let leader = cluster.leader();
-                let hung = cluster.others(target).into_iter().find(|node| *node != leader).expect("a third node");
+                let hung = placement.quorum_breakers(target, cluster.leader());
                 cluster.nodes[target].kill();
-                cluster.disks[hung].frozen(|| last(FAULT));
+                system::hang_disks(cluster, &hung, FAULT);
                 cluster.nodes[target].start();
             }
             Kind::KillAll | Kind::IdleThenKillAll => {
@@ -401,7 +383,7 @@ impl Cell {
             Kind::System(_, fault) => system::strike(fault, cluster, target, FAULT),
             Kind::Lasting(_, fault) => lasting::strike(fault, cluster, target, backlog.expect("offline sessions")),
             Kind::IdleThenHandOver(_) => idle::change_leader(cluster, target),
-            Kind::ReplaceTwoDisks(_) => system::replace_two_disks(cluster, target),
+            Kind::ReplaceTwoDisks(_) => system::replace_two_disks(cluster, [target, next]),
             Kind::Starve(_) => system::starve(cluster, target, FAULT),
             Kind::ClockOffset(_) => system::offset_clock(cluster, target, FAULT),
             Kind::LimitMemory(_) => system::limit_memory(cluster, target, FAULT),
@@ -422,7 +404,6 @@ impl Cell {
             | Kind::Narrow(..)
             | Kind::Reset(_) => {
                 let network = cluster.network.as_ref().expect("the cell has a network");
-                let next = (target + 1) % nodes;
                 let mut delaying: Vec<packets::HoldingBack> = Vec::new();
                 match self.kind {
                     Kind::Isolate(_) | Kind::IsolateWithOtherLease(_) => network.cut_from_peers(target),
@@ -486,13 +467,6 @@ impl Cell {
             contained: self.is_contained(),
         }
     }
-}
-
-fn inbox_leader(cluster: &Cluster) -> usize {
-    deadline::until("a node leads an inbox group", READY_WITHIN, || {
-        let counts = (0..cluster.nodes.len()).map(|node| (idle::inbox_groups_led_by(cluster, node), node));
-        counts.filter(|(count, _)| *count > 0).max().map(|(_, node)| node).ok_or_else(|| "none does".to_owned())
-    })
 }
 
 /// The node leads nothing any more, and that has cost no other node its lease.

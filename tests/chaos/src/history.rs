@@ -91,6 +91,9 @@ pub struct Operation {
     /// The shared group that a SUBSCRIBE, or an arrival, is of: its members share all messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
+    /// The only recipient of a PUBLISH, or the client itself in its SUBSCRIBE and arrivals. `None` is for all subscribers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device: Option<String>,
     /// The client's session outlives its connections.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub persistent: bool,
@@ -236,6 +239,7 @@ mod tests {
             reason: None,
             message: None,
             group: None,
+            device: None,
             persistent: false,
             session_present: None,
         };

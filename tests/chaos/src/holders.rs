@@ -9,8 +9,8 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Holders, the last ones, that keep a connection until the fault or somebody else ends it. One begins at each node: a
-/// fault of any node meets a connection that was held long before it.
+/// Holders, the last ones, that keep a connection until the fault or somebody else ends it. One begins at each home, so the
+/// fault meets a connection that was held long before it.
 const STEADY: usize = 3;
 const CONNACK_WITHIN: Duration = Duration::from_secs(3);
 const PINGRESP_WITHIN: Duration = Duration::from_secs(1);
@@ -51,8 +51,8 @@ pub(crate) fn hold(shared: &Shared, worker: usize, mut random: StdRng) {
             return;
         }
         let key = shared.keys()[slot(worker)].0.clone();
-        let anywhere = random.random_range(0..shared.nodes.len());
-        let node = if steady && connects == 0 { worker % shared.nodes.len() } else { anywhere };
+        let anywhere = shared.random_node(&mut random);
+        let node = if steady && connects == 0 { shared.home(worker) } else { anywhere };
         if phase == SETTLE {
             let stays = worker % 2 == 1;
             if let Some(present) = held.take() {

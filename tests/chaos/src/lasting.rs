@@ -1,6 +1,7 @@
 //! Faults of one node that last ten leases, so that `check::contained` can judge the other nodes meanwhile.
 
 use crate::backlog::Backlog;
+use crate::placement::{PARTITIONS, REPLICAS};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,9 @@ pub enum LastingFault {
 
 /// Lets the fault begin, last and heal.
 pub(crate) fn strike(fault: LastingFault, cluster: &mut Cluster, target: usize, backlog: &mut Backlog) {
-    let messages = if fault == LastingFault::DiskHung { QUEUE_FILLING_MESSAGES } else { 1 };
+    // In a larger cluster, the target stores only the sessions of its own groups.
+    let shares = cluster.nodes.len().div_ceil(REPLICAS).min(PARTITIONS.into()) as u16;
+    let messages = if fault == LastingFault::DiskHung { QUEUE_FILLING_MESSAGES * shares } else { 1 };
     let mut endure = |cluster: &Cluster| {
         let began = Instant::now();
         backlog.queue(cluster, cluster.others(target)[0], messages, LARGE_BYTES);

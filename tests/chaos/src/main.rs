@@ -55,6 +55,9 @@ struct Arguments {
     /// Only these cells, separated by commas.
     #[arg(long, value_delimiter = ',')]
     cells: Vec<String>,
+    /// Nodes of each cluster. More than three use filtered feeds and pattern routes, and need a release build.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=9), conflicts_with = "mutants")]
+    nodes: u8,
     /// The seed of all choices; by default the time.
     #[arg(long)]
     seed: Option<u64>,
@@ -158,7 +161,7 @@ fn main() -> ExitCode {
     let mut reports = Vec::new();
     for round in 0.. {
         for cell in &cells {
-            reports.push(one(cell, seed.wrapping_add(round), &folder, began, per_second_min));
+            reports.push(one(cell, arguments.nodes.into(), seed.wrapping_add(round), &folder, began, per_second_min));
         }
         if arguments.seconds.is_none_or(|seconds| began.elapsed().as_secs() >= seconds) {
             break;
@@ -181,8 +184,8 @@ fn names(cells: &[Cell]) -> String {
 }
 
 /// Runs a cell, writes its history down, has it judged, and says how it went.
-fn one(cell: &Cell, seed: u64, folder: &Path, began: Instant, per_second_min: u64) -> Report {
-    let (operations, faults, mut report) = run(cell, seed, began, per_second_min, folder);
+fn one(cell: &Cell, nodes: usize, seed: u64, folder: &Path, began: Instant, per_second_min: u64) -> Report {
+    let (operations, faults, mut report) = run(cell, nodes, seed, began, per_second_min, folder);
     let own = folder.join(format!("{}-{seed}.jsonl", cell.name));
     history::append(&own, &operations).expect("the history");
     history::append(&folder.join("history.jsonl"), &operations).expect("the history");

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 /// Joining, catching up and moving, on a busy machine.
 const MOVES_WITHIN: Duration = Duration::from_secs(60);
-/// The names of those that come and go.
-const GUESTS: [&str; 2] = ["n4", "n5"];
 
-/// From three members to five and back, with a `kill -9` in between.
+/// Two more members and back, with a `kill -9` in between.
 pub fn grow_and_shrink(cluster: &mut Cluster, target: usize) {
     let members = cluster.nodes.len();
-    for name in GUESTS {
+    let guests = [1, 2].map(|number| format!("n{}", members + number));
+    for name in &guests {
         let place = cluster.add_node(name);
         cluster.wait_node_ready(place);
     }
@@ -22,7 +21,7 @@ pub fn grow_and_shrink(cluster: &mut Cluster, target: usize) {
     cluster.nodes[target].start();
     cluster.wait_node_ready(target);
     let asked = (target + 1) % members;
-    for (place, name) in (members..).zip(GUESTS) {
+    for (place, name) in (members..).zip(&guests) {
         leave(cluster, asked, name);
         let ended = cluster.nodes[place].ended(MOVES_WITHIN);
         assert!(ended.success(), "a node that has left ends with success: {ended}");

@@ -1,6 +1,7 @@
 //! The publishers and listeners of a cell: numbered messages of QoS 1 and 2, sessions that want them all, and members of a
 //! shared group that come and go, spread over the nodes. Everything they do and see is written down. What does not belong here: faults, and any judgement.
 
+use crate::devices::{self, Audience};
 use crate::history::{MessageLine, Nanos, Op, Operation, Outcome};
 use crate::holders::{Held, Holder};
 use crate::workers::{FINISH, PING_EVERY, RUN, SETTLE, Shared, wait};
@@ -12,14 +13,16 @@ use std::time::{Duration, Instant};
 
 /// Publishers of a cell; every second one publishes at QoS 2, the others at QoS 1.
 pub(crate) const PUBLISHERS: usize = 4;
-/// Listeners of a cell, the first at the first node and so on.
+/// Listeners of a cell, the first at the first home and so on.
 pub(crate) const LISTENERS: usize = 3;
-/// Members of the shared group, one at the first node and so on.
+/// Members of the shared group, one at the first home and so on.
 pub(crate) const MEMBERS: usize = 4;
 /// The group they are in.
 const GROUP: &str = "workers";
 /// How long a member stays, in milliseconds; then it leaves without a word.
 const MEMBER_STAYS_MS: std::ops::Range<u64> = 2_000..6_000;
+/// How long a moving device stays at a node, in milliseconds.
+const DEVICE_STAYS_MS: std::ops::Range<u64> = 500..5_000;
 /// From one message of a publisher to its next.
 const PUBLISH_EVERY: Duration = Duration::from_millis(50);
 /// Messages of one publisher without an acknowledgement, at most.
@@ -30,20 +33,30 @@ const PING_AFTER: Duration = Duration::from_millis(250);
 const LOOK: Duration = Duration::from_millis(20);
 /// How long a last ping may take when all is over.
 const LAST_PING_WITHIN: Duration = Duration::from_secs(3);
-/// What everybody publishes under.
-const TOPICS: &str = "messages/";
+/// Listeners and members receive the same messages.
+const LISTENING: Audience = Audience::All("messages/");
+const DEVICES: Audience = Audience::Devices("clean");
 
 /// Publishes until the cell comes to rest, each connection under a fresh client id and at a node at random.
-pub(crate) fn publish(shared: &Shared, worker: usize, mut random: StdRng) {
+pub(crate) fn publish(shared: &Shared, worker: usize, random: StdRng) {
+    publish_to(LISTENING, shared, worker, random);
+}
+
+/// The same, to each device with a clean session in turn.
+pub(crate) fn command(shared: &Shared, worker: usize, random: StdRng) {
+    publish_to(DEVICES, shared, worker, random);
+}
+
+fn publish_to(audience: Audience, shared: &Shared, worker: usize, mut random: StdRng) {
     let holder = Holder { shared, worker };
     let qos = if worker.is_multiple_of(2) { 1 } else { 2 };
     for generation in 0.. {
         if shared.phase() != RUN {
             return;
         }
-        let (key, node) = (client_id(shared, 'p', worker, generation), random.random_range(0..shared.node_count()));
+        let (key, node) = (client_id(shared, 'p', worker, generation), shared.random_node(&mut random));
         match holder.connect(&key, node, random.random()) {
-            Some(held) => Publisher { holder: &holder, held, qos, under_way: BTreeMap::new() }.run(),
+            Some(held) => Publisher { holder: &holder, held, audience, qos, under_way: BTreeMap::new() }.run(),
             None => wait(PING_EVERY),
         }
     }
@@ -57,8 +70,8 @@ pub(crate) fn listen(shared: &Shared, worker: usize, mut random: StdRng) {
             return;
         }
         let key = client_id(shared, 'l', worker, generation);
-        match holder.connect(&key, worker % shared.node_count(), random.random()) {
-            Some(held) => hear(&holder, held, None, None),
+        match holder.connect(&key, shared.home(worker), random.random()) {
+            Some(held) => hear(&holder, held, LISTENING, None, None),
             None => wait(PING_EVERY),
         }
     }
@@ -73,11 +86,25 @@ pub(crate) fn serve(shared: &Shared, worker: usize, mut random: StdRng) {
             return;
         }
         let key = client_id(shared, 'm', worker, generation);
-        match holder.connect(&key, worker % shared.node_count(), random.random()) {
+        match holder.connect(&key, shared.home(worker), random.random()) {
             Some(held) => {
                 let stays = Duration::from_millis(random.random_range(MEMBER_STAYS_MS));
-                hear(&holder, held, Some(GROUP), Some(Instant::now() + stays));
+                hear(&holder, held, LISTENING, Some(GROUP), Some(Instant::now() + stays));
             }
+            None => wait(PING_EVERY),
+        }
+    }
+}
+
+/// Receives one device's messages until the cell is over. The device keeps its client id, so its record moves with it.
+pub(crate) fn device(shared: &Shared, worker: usize, mut random: StdRng) {
+    let holder = Holder { shared, worker };
+    let (key, home) = (DEVICES.device(shared, worker).expect("a device"), devices::home(shared, worker));
+    while shared.phase() != FINISH {
+        let node = home.unwrap_or_else(|| shared.random_node(&mut random));
+        let stays = home.is_none().then(|| Duration::from_millis(random.random_range(DEVICE_STAYS_MS)));
+        match holder.connect(&key, node, random.random()) {
+            Some(held) => hear(&holder, held, DEVICES, None, stays.map(|stays| Instant::now() + stays)),
             None => wait(PING_EVERY),
         }
     }
@@ -91,6 +118,7 @@ fn client_id(shared: &Shared, role: char, worker: usize, generation: u64) -> Str
 struct Publisher<'a> {
     holder: &'a Holder<'a>,
     held: Held,
+    audience: Audience,
     qos: u8,
     /// By packet identifier; every message has one of its own.
     under_way: BTreeMap<u16, Operation>,
@@ -151,8 +179,9 @@ impl Publisher<'_> {
         let mut line = shared.line(self.holder.worker, Op::Publish, &self.held.key, self.held.node, start);
         line.connection = Some(self.held.number);
         line.message = Some(MessageLine { publisher: self.held.key.clone(), number: u64::from(number), qos: self.qos });
+        line.device = self.audience.device(shared, number.into());
         self.under_way.insert(number, line);
-        let topic = format!("{TOPICS}{}", self.held.key);
+        let topic = self.audience.topic(shared, &self.held.key, number);
         self.held.connection.send_publish(&topic, number.to_string().as_bytes(), self.qos, number).is_ok()
     }
 
@@ -168,12 +197,13 @@ impl Publisher<'_> {
     }
 }
 
-/// Subscribes to everything, for itself or with the others of a group, and hears to the end of the connection or of the
+/// Subscribes, for itself or with the others of a group, and hears to the end of the connection or of the
 /// cell; a member leaves at its time, unless the cell comes to rest.
-fn hear(holder: &Holder<'_>, mut held: Held, group: Option<&str>, leaves: Option<Instant>) {
+fn hear(holder: &Holder<'_>, mut held: Held, audience: Audience, group: Option<&str>, leaves: Option<Instant>) {
     let shared = holder.shared;
-    let filter = group.map_or_else(|| format!("{TOPICS}+"), |group| format!("$share/{group}/{TOPICS}+"));
-    let mut line = shared.line(holder.worker, Op::Subscribe, &held.key, held.node, shared.recorder.now());
+    let filter = group.map(|group| format!("$share/{group}/")).unwrap_or_default() + &audience.filter(&held.key);
+    let line = shared.line(holder.worker, Op::Subscribe, &held.key, held.node, shared.recorder.now());
+    let mut line = audience.describe(line, None);
     line.connection = Some(held.number);
     line.group = group.map(str::to_owned);
     let subscribed = held.connection.subscribe_at(&filter, 2);
@@ -182,7 +212,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, group: Option<&str>, leaves: Option
             line.outcome = Outcome::Ok;
             line.end_ns = Some(shared.recorder.now());
             shared.recorder.operation(line);
-            before.iter().for_each(|packet| received(holder, &held, group, packet));
+            before.iter().for_each(|packet| received(holder, &held, audience, group, packet));
         }
         Err(reason) => {
             line.reason = Some(reason);
@@ -222,7 +252,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, group: Option<&str>, leaves: Option
             }
             Arrival::Packet(packet) if packet.kind() == kind::DISCONNECT => break,
             Arrival::Packet(packet) => {
-                received(holder, &held, group, &packet);
+                received(holder, &held, audience, group, &packet);
                 if held.connection.answer(&packet).is_err() {
                     break;
                 }
@@ -235,7 +265,7 @@ fn hear(holder: &Holder<'_>, mut held: Held, group: Option<&str>, leaves: Option
 }
 
 /// Writes a message down, if the packet is one.
-fn received(holder: &Holder<'_>, held: &Held, group: Option<&str>, packet: &Packet) {
+fn received(holder: &Holder<'_>, held: &Held, audience: Audience, group: Option<&str>, packet: &Packet) {
     let Some(message) = packet.delivered(held.connection.version()) else { return };
     let shared = holder.shared;
     let mut line = shared.line(holder.worker, Op::Receive, &held.key, held.node, shared.recorder.now());
@@ -243,6 +273,5 @@ fn received(holder: &Holder<'_>, held: &Held, group: Option<&str>, packet: &Pack
     line.outcome = Outcome::Ok;
     line.connection = Some(held.number);
     line.group = group.map(str::to_owned);
-    line.message = Some(MessageLine::of(&message, TOPICS));
-    shared.recorder.operation(line);
+    shared.recorder.operation(audience.describe(line, Some(&message)));
 }

@@ -1,6 +1,7 @@
 //! Publishers and subscribers with persistent sessions. Each keeps its client id for the whole cell, goes to any node when its
 //! connection ends, and resumes its handshakes there (MQTT 5.0, 4.4). What does not belong here: faults, and any judgement.
 
+use crate::devices::{self, Audience};
 use crate::history::{MessageLine, Op, Operation, Outcome};
 use crate::holders::{Held, Holder};
 use crate::workers::{FINISH, RUN, Shared, wait};
@@ -10,13 +11,15 @@ use rollcall_test_cluster::mqtt::{Arrival, Packet, Publish, Version, kind, packe
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// One of QoS 1 and one of QoS 2 begins at each of three nodes.
+/// One of QoS 1 and one of QoS 2 begins at each home.
 pub(crate) const PUBLISHERS: usize = 6;
-/// One begins at each node.
+/// One begins at each home.
 pub(crate) const LISTENERS: usize = 3;
 /// How long one that roams stays, in milliseconds.
 const STAYS_MS: std::ops::Range<u64> = 500..3_000;
 const PUBLISH_EVERY: Duration = Duration::from_millis(600);
+/// Shorter, because each message is for only one device.
+const COMMAND_EVERY: Duration = Duration::from_millis(250);
 /// Unfinished handshakes of one publisher.
 const UNDER_WAY_MAX: usize = 8;
 const PING_EVERY: Duration = Duration::from_millis(500);
@@ -26,7 +29,8 @@ const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// How long to wait for a packet before looking at anything else.
 const LOOK: Duration = Duration::from_millis(20);
 /// Apart from those of `messengers`, whose acknowledgements are to wait for no commit.
-const TOPICS: &str = "kept/";
+const LISTENING: Audience = Audience::All("kept/");
+const DEVICES: Audience = Audience::Devices("kept");
 
 /// The client's side of a session. An error is the end of the connection.
 trait Session {
@@ -37,7 +41,18 @@ trait Session {
 
 /// Publishes until the cell comes to rest, and each message until it is acknowledged.
 pub(crate) fn publish(shared: &Shared, worker: usize, random: StdRng) {
+    publish_to(LISTENING, PUBLISH_EVERY, shared, worker, random);
+}
+
+/// The same, to each device with a persistent session in turn.
+pub(crate) fn command(shared: &Shared, worker: usize, random: StdRng) {
+    publish_to(DEVICES, COMMAND_EVERY, shared, worker, random);
+}
+
+fn publish_to(audience: Audience, interval: Duration, shared: &Shared, worker: usize, random: StdRng) {
     let mut publisher = Publisher {
+        audience,
+        interval,
         qos: if worker.is_multiple_of(2) { 1 } else { 2 },
         number: 0,
         published: Instant::now(),
@@ -50,19 +65,37 @@ pub(crate) fn publish(shared: &Shared, worker: usize, random: StdRng) {
 
 /// Subscribes once, and listens until the cell is over.
 pub(crate) fn listen(shared: &Shared, worker: usize, random: StdRng) {
-    live(&Holder { shared, worker }, &mut Subscriber::default(), false, random);
+    live(&Holder { shared, worker }, &mut Subscriber::new(LISTENING), false, random);
 }
 
 /// The same, and leaves without a word again and again.
 pub(crate) fn roam(shared: &Shared, worker: usize, random: StdRng) {
-    live(&Holder { shared, worker }, &mut Subscriber::default(), true, random);
+    live(&Holder { shared, worker }, &mut Subscriber::new(LISTENING), true, random);
 }
 
-fn live(holder: &Holder<'_>, session: &mut impl Session, roams: bool, mut random: StdRng) {
+/// Subscribes once to one device's messages, and receives them until the cell is over.
+pub(crate) fn device(shared: &Shared, worker: usize, mut random: StdRng) {
+    let (id, home) = (DEVICES.device(shared, worker).expect("a device"), devices::home(shared, worker));
+    let node = home.unwrap_or_else(|| shared.random_node(&mut random));
+    live_as(&id, node, &Holder { shared, worker }, &mut Subscriber::new(DEVICES), home.is_none(), random);
+}
+
+fn live(holder: &Holder<'_>, session: &mut impl Session, roams: bool, random: StdRng) {
+    let id = format!("{}-k{}", holder.shared.cell, holder.worker);
+    live_as(&id, holder.shared.home(holder.worker), holder, session, roams, random);
+}
+
+fn live_as(
+    id: &str,
+    mut node: usize,
+    holder: &Holder<'_>,
+    session: &mut impl Session,
+    roams: bool,
+    mut random: StdRng,
+) {
     let shared = holder.shared;
     let version = if random.random() { Version::V5 } else { Version::V311 };
-    let connect = user_connect(version, &format!("{}-k{}", shared.cell, holder.worker)).persistent(false);
-    let mut node = holder.worker % shared.node_count();
+    let connect = user_connect(version, id).persistent(false);
     while shared.phase() != FINISH {
         if let Some(mut held) = holder.connect_as(connect.clone(), node) {
             let leaves = roams.then(|| Instant::now() + Duration::from_millis(random.random_range(STAYS_MS)));
@@ -71,7 +104,7 @@ fn live(holder: &Holder<'_>, session: &mut impl Session, roams: bool, mut random
                 Err(reason) => holder.over(&held, &reason),
             }
         }
-        node = random.random_range(0..shared.node_count());
+        node = shared.random_node(&mut random);
         wait(CONNECT_AGAIN_AFTER);
     }
 }
@@ -107,9 +140,9 @@ fn converse(
     }
 }
 
-fn begun(holder: &Holder<'_>, held: &Held, op: Op, message: Option<MessageLine>) -> Operation {
+fn begun(holder: &Holder<'_>, held: &Held, op: Op) -> Operation {
     let line = holder.shared.line(holder.worker, op, &held.key, held.node, holder.shared.recorder.now());
-    Operation { connection: Some(held.number), persistent: true, message, ..line }
+    Operation { connection: Some(held.number), persistent: true, ..line }
 }
 
 fn ended(holder: &Holder<'_>, line: Operation, code: u8) {
@@ -120,6 +153,8 @@ fn ended(holder: &Holder<'_>, line: Operation, code: u8) {
 }
 
 struct Publisher {
+    audience: Audience,
+    interval: Duration,
     qos: u8,
     /// Of the last message; also its packet identifier.
     number: u16,
@@ -131,16 +166,17 @@ struct Publisher {
 }
 
 impl Publisher {
-    fn send(&self, held: &mut Held, number: u16, dup: bool) -> Result<(), String> {
-        let publish = Publish::new(&format!("{TOPICS}{}", held.key), number.to_string()).at(self.qos, number);
+    fn send(&self, shared: &Shared, held: &mut Held, number: u16, dup: bool) -> Result<(), String> {
+        let publish =
+            Publish::new(&self.audience.topic(shared, &held.key, number), number.to_string()).at(self.qos, number);
         held.connection.send(&Publish { dup, ..publish }.bytes(held.connection.version()))
     }
 }
 
 impl Session for Publisher {
-    fn resume(&mut self, _: &Holder<'_>, held: &mut Held) -> Result<(), String> {
+    fn resume(&mut self, holder: &Holder<'_>, held: &mut Held) -> Result<(), String> {
         self.uncompleted.iter().try_for_each(|id| held.connection.send(&packet(0x62, &id.to_be_bytes())))?;
-        self.unacknowledged.keys().try_for_each(|number| self.send(held, *number, true))
+        self.unacknowledged.keys().try_for_each(|number| self.send(holder.shared, held, *number, true))
     }
 
     fn step(&mut self, holder: &Holder<'_>, held: &mut Held, packet: Option<&Packet>) -> Result<(), String> {
@@ -155,22 +191,30 @@ impl Session for Publisher {
             }
         }
         let has_room = self.unacknowledged.len() + self.uncompleted.len() < UNDER_WAY_MAX;
-        if holder.shared.phase() == RUN && has_room && self.published.elapsed() >= PUBLISH_EVERY {
+        if holder.shared.phase() == RUN && has_room && self.published.elapsed() >= self.interval {
             (self.number, self.published) = (self.number + 1, Instant::now());
             let message = MessageLine { publisher: held.key.clone(), number: self.number.into(), qos: self.qos };
-            self.unacknowledged.insert(self.number, begun(holder, held, Op::Publish, Some(message)));
-            self.send(held, self.number, false)?;
+            let device = self.audience.device(holder.shared, self.number.into());
+            let line = Operation { device, message: Some(message), ..begun(holder, held, Op::Publish) };
+            self.unacknowledged.insert(self.number, line);
+            self.send(holder.shared, held, self.number, false)?;
         }
         Ok(())
     }
 }
 
-#[derive(Default)]
 struct Subscriber {
+    audience: Audience,
     subscribing: Option<Operation>,
     is_subscribed: bool,
     /// Identifiers that await PUBREL. A PUBLISH under one of them is no new message (MQTT 5.0, 4.3.3).
     unreleased: BTreeSet<u16>,
+}
+
+impl Subscriber {
+    fn new(audience: Audience) -> Self {
+        Subscriber { audience, subscribing: None, is_subscribed: false, unreleased: BTreeSet::new() }
+    }
 }
 
 impl Session for Subscriber {
@@ -178,8 +222,8 @@ impl Session for Subscriber {
         if self.is_subscribed {
             return Ok(());
         }
-        self.subscribing = Some(begun(holder, held, Op::Subscribe, None));
-        held.connection.send(&subscribe(held.connection.version(), 1, &[(&format!("{TOPICS}+"), 2)]))
+        self.subscribing = Some(self.audience.describe(begun(holder, held, Op::Subscribe), None));
+        held.connection.send(&subscribe(held.connection.version(), 1, &[(&self.audience.filter(&held.key), 2)]))
     }
 
     fn step(&mut self, holder: &Holder<'_>, held: &mut Held, packet: Option<&Packet>) -> Result<(), String> {
@@ -193,7 +237,7 @@ impl Session for Subscriber {
         } else if let Some(message) = packet.delivered(held.connection.version())
             && message.packet_id.filter(|_| message.qos == 2).is_none_or(|id| self.unreleased.insert(id))
         {
-            ended(holder, begun(holder, held, Op::Receive, Some(MessageLine::of(&message, TOPICS))), 0);
+            ended(holder, self.audience.describe(begun(holder, held, Op::Receive), Some(&message)), 0);
         }
         Ok(())
     }

@@ -9,9 +9,7 @@ use rollcall_test_cluster::mqtt::{Arrival, Publish, Version, kind, subscribe, us
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// One worker of each kind for each node.
-pub(crate) const PROBERS: usize = 3;
-/// Devices at each node: enough to meet every partition and every stage of the fault.
+/// Devices at each home: enough to meet every partition and every stage of the fault.
 const LEAVERS: u32 = 12;
 const LEAVE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -20,7 +18,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Holds connections at one node. During the fault it closes them one by one, and queries the other nodes about them.
 pub(crate) fn leave(shared: &Shared, worker: usize, _: StdRng) {
     let (holder, nodes) = (Holder { shared, worker }, shared.node_count());
-    let home = worker % nodes;
+    let home = shared.home(worker);
     let connect = |number| {
         let key = format!("{}-leaver-{home}-{number}", shared.cell);
         (holder.connect(&key, home, true), key, LEAVE_INTERVAL * number)

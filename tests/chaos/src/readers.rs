@@ -3,7 +3,6 @@
 
 use crate::history::{Op, Outcome};
 use crate::workers::{FINISH, HOLDERS, Shared, slot};
-use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::index::sample;
 use rollcall_test_cluster::config::USER;
@@ -114,7 +113,7 @@ pub(crate) fn read(shared: &Shared, worker: usize, mut random: StdRng) {
         let places: BTreeSet<usize> = sample(&mut random, HOLDERS, count).iter().map(slot).collect();
         let keys: Vec<String> = places.into_iter().filter_map(|place| shared.key_to_ask(place)).collect();
         let nodes = shared.node_count();
-        let first = random.random_range(0..nodes);
+        let first = shared.random_node(&mut random);
         // Bounded by the number of nodes; the next turn tries again.
         let _answered = (0..nodes).map(|step| (first + step) % nodes).any(|node| match &*keys {
             [] => true,

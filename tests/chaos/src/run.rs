@@ -4,13 +4,15 @@
 use crate::cells::{Cell, Ground, Setting, last};
 use crate::check::logged::Disk;
 use crate::check::{self, Anomaly, Bounds, Invariant};
+use crate::devices;
 use crate::disks;
 use crate::history::{ALL_NODES, Fault, Nanos, Op, Operation, Outcome, QUIET, Recorder};
+use crate::placement::{Placement, REPLICAS};
 use crate::sink::SinkTraffic;
 use crate::workload::{HOLDERS, READERS, Workload};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rollcall_test_cluster::{Cluster, Options, deadline};
+use rollcall_test_cluster::{Cluster, Options, deadline, formats};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -92,6 +94,7 @@ pub fn bounds(options: &Options) -> Bounds {
 #[must_use]
 pub fn run(
     cell: &Cell,
+    nodes: usize,
     seed: u64,
     began: Instant,
     per_second_min: u64,
@@ -110,6 +113,7 @@ pub fn run(
             Options { messages_per_second: 0, ..Options::alone("measures recovery times") }
         }
     };
+    let options = Options { nodes, partitions: cell.partitions(nodes), ..options };
     let recorder = Arc::new(Recorder::new(began));
     let (mut ready_ms, mut disks) = (None, BTreeMap::new());
     let whole = catch_unwind(AssertUnwindSafe(|| {
@@ -154,19 +158,30 @@ fn course(
         Ground::Disks => Cluster::on_disks(options.clone()),
         Ground::Loopback => Cluster::start(options.clone()),
     };
+    let is_scaled_out = options.nodes > REPLICAS;
+    if is_scaled_out {
+        formats::await_format_8(&cluster);
+    }
+    let placement = Placement::read(&cluster);
     let mut backlog = cell.backlog(&cluster);
     let sink = (cell.setting == Setting::Sink).then(|| SinkTraffic::start(&cluster));
-    let target = cell.prepare(&mut cluster, &mut random);
+    let target = cell.prepare(&mut cluster, &placement, &mut random);
     let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), node.addresses)).collect();
-    let workload = Workload::start(cell, recorder, nodes, seed);
+    let workload = Workload::start(cell, recorder, nodes, placement.homes(target), seed);
     let course = catch_unwind(AssertUnwindSafe(|| {
         last(BEFORE);
+        if is_scaled_out {
+            let led = cluster.led_by(target).unwrap_or_default().join(" ");
+            println!("chaos: {:20} the target {} leads: {led}", cell.name, cluster.nodes[target].name);
+        }
+        let lacks_patterns = is_scaled_out && !devices::uses_pattern_routes(&cluster);
         workload.fault_begins();
-        cell.strike(&mut cluster, target, recorder, backlog.as_mut());
+        cell.strike(&mut cluster, &placement, target, recorder, backlog.as_mut());
         let (_, took) = deadline::timed("all nodes are ready", READY_WITHIN, || all_ready(&mut cluster));
         *ready_ms = Some(millis(took));
         last(AFTER);
         rest(cell, options, &workload, recorder, cluster.nodes.len());
+        assert!(!lacks_patterns, "no message used a pattern route before the fault");
     }));
     workload.finish();
     let deliver = AssertUnwindSafe(|| {

@@ -108,7 +108,8 @@ fn publish(index: usize, nodes: &[SocketAddr], stop: &AtomicBool) -> BTreeSet<u6
     acknowledged
 }
 
-fn call(cluster: &Cluster, node: usize, method: &str, path: &str, body: &str) -> String {
+/// Calls the management API until it succeeds, and returns the body.
+pub(crate) fn call(cluster: &Cluster, node: usize, method: &str, path: &str, body: &str) -> String {
     let (authorization, target) = (basic(ADMIN.0, ADMIN.1), format!("/api/v1/{path}"));
     deadline::until(&format!("{method} {path}"), TIMEOUT, || {
         let response = http::send_json(

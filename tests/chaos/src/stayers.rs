@@ -1,4 +1,4 @@
-//! One client at each node that never comes back once its connection is over. Holders reconnect at once, which would hide a
+//! One client at each home node that never comes back once its connection is over. Holders reconnect at once, which would hide a
 //! `true` that outlasts a dead node.
 
 use crate::history::Op;
@@ -6,12 +6,12 @@ use crate::holders::Holder;
 use crate::workers::{FINISH, PING_EVERY, QUESTIONS_PER_KEY_MAX, RUN, Shared, wait};
 use rand::rngs::StdRng;
 
-/// One for each node that a cell begins with.
+/// One for each home.
 pub(crate) const STAYERS: usize = 3;
 
 /// Holds one connection, and then asks the other nodes about it until the cell comes to rest.
 pub(crate) fn stay(shared: &Shared, worker: usize, _: StdRng) {
-    let (holder, home) = (Holder { shared, worker }, worker % shared.node_count());
+    let (holder, home) = (Holder { shared, worker }, shared.home(worker));
     let key = format!("{}-stayer-{home}", shared.cell);
     let mut held = holder.connect(&key, home, true);
     while let Some(present) = held.take() {

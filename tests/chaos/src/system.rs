@@ -156,6 +156,14 @@ pub fn fail_disk(cluster: &mut Cluster, target: usize, time: Duration) {
     cluster.nodes[target].start();
 }
 
+/// Every write to the disks of these nodes hangs for this long.
+pub fn hang_disks(cluster: &Cluster, nodes: &[usize], time: Duration) {
+    match nodes {
+        [] => last(time),
+        [node, others @ ..] => cluster.disks[*node].frozen(|| hang_disks(cluster, others, time)),
+    }
+}
+
 /// Kills a node and starts it again with nothing on its disk.
 pub fn lose_disk(cluster: &mut Cluster, target: usize) {
     cluster.nodes[target].kill();
@@ -173,8 +181,8 @@ pub fn restart_in_turn(cluster: &mut Cluster) {
 }
 
 /// Gives two nodes an empty disk, the second as soon as `/readyz` of the first allows it.
-pub fn replace_two_disks(cluster: &mut Cluster, first: usize) {
-    for target in [first, (first + 1) % cluster.nodes.len()] {
+pub fn replace_two_disks(cluster: &mut Cluster, targets: [usize; 2]) {
+    for target in targets {
         stop(cluster, target);
         lose_disk(cluster, target);
         let admin = cluster.nodes[target].addresses.admin;

@@ -1,6 +1,9 @@
 //! What all workers of a cell share: the phase, the nodes, the client ids and the recorder.
 
 use crate::history::{Nanos, Op, Operation, Outcome, Recorder};
+use crate::placement::REPLICAS;
+use rand::Rng;
+use rand::rngs::StdRng;
 use rollcall_test_cluster::config::Addresses;
 use rollcall_test_cluster::deadline;
 use std::net::SocketAddr;
@@ -29,6 +32,10 @@ pub struct Shared {
     /// Where the history goes.
     pub recorder: Arc<Recorder>,
     pub(crate) nodes: Vec<(String, Addresses)>,
+    /// The nodes that have a client of every kind, including the fault's target.
+    pub(crate) homes: [usize; REPLICAS],
+    /// How often a node has had all its residents subscribed.
+    pub(crate) populated_nodes: AtomicUsize,
     pub(crate) uses_quic: bool,
     /// The client id that each holder uses now, with the questions asked about it.
     pub(crate) keys: Mutex<Vec<(String, u64)>>,
@@ -59,6 +66,19 @@ impl Shared {
         self.nodes.len()
     }
 
+    pub(crate) fn home(&self, worker: usize) -> usize {
+        self.homes[worker % REPLICAS]
+    }
+
+    /// Prefers the homes, so that a fault in a large cluster still strikes many clients.
+    pub(crate) fn random_node(&self, random: &mut StdRng) -> usize {
+        if random.random() {
+            self.home(random.random_range(0..REPLICAS))
+        } else {
+            random.random_range(0..self.nodes.len())
+        }
+    }
+
     /// The time since the fault began, if it has.
     pub(crate) fn since_fault(&self) -> Option<Duration> {
         self.fault_began.get().map(Instant::elapsed)
@@ -86,6 +106,7 @@ impl Shared {
             reason: None,
             message: None,
             group: None,
+            device: None,
             persistent: false,
             session_present: None,
         }

@@ -1,11 +1,13 @@
 //! Starts, settles and stops the clients of a cell. Each kind of client has its own module.
 
 use crate::cells::{Cell, Setting};
+use crate::devices::{self, DEVICES};
 use crate::history::Recorder;
 use crate::holders::hold;
 use crate::messengers::{self, LISTENERS, MEMBERS, PUBLISHERS};
 use crate::persistent;
-use crate::probes::{self, PROBERS};
+use crate::placement::REPLICAS;
+use crate::probes;
 use crate::readers::read;
 use crate::stayers::{STAYERS, stay};
 use crate::workers::{FINISH, RUN, SETTLE, key, slot};
@@ -24,6 +26,7 @@ pub use crate::workers::{HOLDERS, Shared};
 pub const READERS: usize = 5;
 /// The worker after the last reader asks the last questions; messengers come after it.
 const LAST_READER: usize = HOLDERS + READERS;
+const RESIDENTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Worker = fn(&Shared, usize, StdRng);
 
@@ -37,14 +40,23 @@ pub struct Workload {
 
 impl Workload {
     /// Starts holders, readers, listeners, publishers and members of a shared group on these nodes, and probes if wanted.
+    /// With more nodes than replicas, it also starts devices and their publishers.
     #[must_use]
-    pub fn start(cell: &Cell, recorder: &Arc<Recorder>, nodes: Vec<(String, Addresses)>, seed: u64) -> Self {
+    pub fn start(
+        cell: &Cell,
+        recorder: &Arc<Recorder>,
+        nodes: Vec<(String, Addresses)>,
+        homes: [usize; REPLICAS],
+        seed: u64,
+    ) -> Self {
         let keys = (0..HOLDERS).map(|holder| (key(cell.name, holder, 0), 0)).collect();
         let shared = Arc::new(Shared {
             cell: cell.name.to_owned(),
             uses_quic: cell.setting == Setting::Quic,
             recorder: Arc::clone(recorder),
             nodes,
+            homes,
+            populated_nodes: AtomicUsize::new(0),
             keys: Mutex::new(keys),
             phase: AtomicU8::new(RUN),
             settled: AtomicUsize::new(0),
@@ -56,10 +68,18 @@ impl Workload {
             let random = StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(worker as u64));
             std::thread::spawn(move || body(&shared, worker, random))
         };
+        let scaled_out = |count: usize| if shared.node_count() > REPLICAS { count } else { 0 };
+        let contained = |count: usize| if cell.is_contained() { count } else { 0 };
+        let populate = |node| spawn(node, |shared, node, _| devices::keep_residents(shared, node));
+        let mut messengers: Vec<_> = (0..scaled_out(shared.node_count())).map(populate).collect();
+        // A panic would leak these threads. Without residents, the cell fails later for its lack of pattern routes.
+        let began = Instant::now();
+        while shared.populated_nodes.load(Ordering::SeqCst) < messengers.len() && began.elapsed() < RESIDENTS_TIMEOUT {
+            deadline::pause();
+        }
         let holders = (0..HOLDERS).map(|worker| spawn(worker, hold)).collect();
         let readers = (HOLDERS..LAST_READER).map(|worker| spawn(worker, read)).collect();
-        let probers = if cell.is_contained() { PROBERS } else { 0 };
-        let roles: [(Worker, usize); 9] = [
+        let roles: [(Worker, usize); 13] = [
             (messengers::listen, LISTENERS),
             (messengers::publish, PUBLISHERS),
             (messengers::serve, MEMBERS),
@@ -67,11 +87,15 @@ impl Workload {
             (persistent::roam, 1),
             (persistent::publish, persistent::PUBLISHERS),
             (stay, STAYERS),
-            (probes::leave, probers),
-            (probes::probe, probers),
+            (probes::leave, contained(REPLICAS)),
+            (probes::probe, contained(shared.node_count())),
+            (messengers::device, scaled_out(DEVICES)),
+            (messengers::command, scaled_out(PUBLISHERS)),
+            (persistent::device, scaled_out(DEVICES)),
+            (persistent::command, scaled_out(persistent::PUBLISHERS)),
         ];
         let bodies = roles.into_iter().flat_map(|(body, count)| std::iter::repeat_n(body, count));
-        let messengers = bodies.zip(LAST_READER + 1..).map(|(body, worker)| spawn(worker, body)).collect();
+        messengers.extend(bodies.zip(LAST_READER + 1..).map(|(body, worker)| spawn(worker, body)));
         Workload { shared, holders, readers, messengers }
     }
 

@@ -41,6 +41,7 @@ impl History {
             reason: None,
             message: None,
             group: None,
+            device: None,
             persistent: false,
             session_present: None,
         });
@@ -385,6 +386,7 @@ fn a_connack_without_a_claim_in_the_log_is_rejected() {
 fn logs_that_differ_are_rejected() {
     let mut disks = disks();
     disks.get_mut("n1").into_iter().for_each(|disk| disk.transitions[4].epoch = 8);
+    disks.insert("n1-without-replicas".to_owned(), Disk::default());
     assert_eq!(held_against(&good(), &disks), ["logs_differ"]);
 }
 
@@ -412,6 +414,24 @@ fn is_arrival(line: &Operation, number: u64) -> bool {
 #[track_caller]
 fn assert_rejected_only(history: &History, check: &str) {
     assert_eq!(rejections(history), BTreeSet::from([check.to_owned()]));
+}
+
+#[test]
+fn a_device_is_owed_exactly_its_own_messages_even_on_a_short_connection() {
+    // Message 2 is for `recipient`, and the others are for the listener.
+    let history = |recipient: &str, ends_at: u64| {
+        let mut history = messages(1);
+        for line in history.0.iter_mut().filter(|line| line.message.is_some() || line.op == Op::Subscribe) {
+            let is_second = line.op == Op::Publish && line.message.as_ref().is_some_and(|one| one.number == 2);
+            line.device = Some(if is_second { recipient } else { "l" }.to_owned());
+        }
+        history.ended(Op::Drop, "l", "n2", 1, ends_at);
+        history
+    };
+    assert_eq!(rejections(&history("other", 9_000).without(|line| is_arrival(line, 2))), BTreeSet::new());
+    assert_rejected_only(&history("other", 9_000), "message_invented");
+    assert_rejected_only(&history("l", 9_000).without(|line| is_arrival(line, 4)), "message_lost");
+    assert_rejected_only(&history("l", 3_500).without(|line| is_arrival(line, 2)), "message_skipped");
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn unserved(operations: &[Operation], fault: &Fault, bounds: Bounds) -> Vec<Anom
 }
 
 /// The first message for each persistent session that took too long. A faulty node must close a session that it cannot serve.
-fn withheld(operations: &[Operation], fault: &Fault, bounds: Bounds) -> Vec<Anomaly> {
+pub(super) fn withheld(operations: &[Operation], fault: &Fault, bounds: Bounds) -> Vec<Anomaly> {
     let lines =
         |op: Op| operations.iter().filter(move |line| line.persistent && line.op == op && line.outcome == Outcome::Ok);
     let mut found = Vec::new();

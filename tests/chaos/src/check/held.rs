@@ -31,7 +31,7 @@ pub fn false_offline(operations: &[Operation], connections: &Connections) -> Vec
     found
 }
 
-fn may_displace(other: &Connection, held: &Connection, before: Nanos) -> bool {
+pub(super) fn may_displace(other: &Connection, held: &Connection, before: Nanos) -> bool {
     other.number != held.number && other.start < before && other.acknowledged.is_none_or(|at| at > held.start)
 }
 

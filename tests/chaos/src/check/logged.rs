@@ -61,7 +61,9 @@ fn of_presence(disk: &Disk, partition: u32) -> impl Iterator<Item = &Logged> {
 /// Up to the end of the shorter one, the logs of two nodes are the same.
 fn alike(disks: &BTreeMap<String, Disk>) -> Vec<Anomaly> {
     let mut found = Vec::new();
-    for ((name, disk), (other_name, other)) in disks.iter().zip(disks.iter().skip(1)) {
+    // Every pair, because the replicas of a partition need not be on adjacent nodes.
+    let pairs = disks.iter().zip(1..).flat_map(|(one, next)| disks.iter().skip(next).map(move |other| (one, other)));
+    for ((name, disk), (other_name, other)) in pairs {
         for (partition, last) in &disk.last_index {
             let Some(end) = other.last_index.get(partition).map(|other| *last.min(other)) else { continue };
             let mut here = of_presence(disk, *partition).take_while(|logged| logged.index <= end);

@@ -5,6 +5,7 @@
 
 pub mod connections;
 pub mod contained;
+pub mod devices;
 pub mod held;
 pub mod logged;
 pub mod messages;
@@ -84,10 +85,12 @@ pub fn all(operations: &[Operation], faults: &[Fault], bounds: Bounds) -> Vec<An
     found.extend(held::lasting_online(operations, &connections, &contained::until_failover(faults, bounds), bounds));
     found.extend(held::two_alive(&connections, faults, bounds));
     found.extend(settled::check(operations, &connections, faults));
-    found.extend(messages::check(operations, &connections, faults, bounds));
-    found.extend(persistent::check(operations, faults));
-    found.extend(shared::check(operations, &connections, faults, bounds));
-    found.extend(contained::check(operations, faults, bounds));
+    found.extend(devices::check(operations, &connections, faults, bounds));
+    let for_all: Vec<Operation> = operations.iter().filter(|line| line.device.is_none()).cloned().collect();
+    found.extend(messages::check(&for_all, &connections, faults, bounds));
+    found.extend(persistent::check(&for_all, faults));
+    found.extend(shared::check(&for_all, &connections, faults, bounds));
+    found.extend(contained::check(&for_all, faults, bounds));
     found
 }
 
