@@ -22,22 +22,27 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 23] = [
+const PARTS: [(&str, &[&str]); 28] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
     ("model", &["model", "--seeds", "20", "--first", "SEED"]),
+    ("model-6", &["model", "--nodes", "6", "--seeds", "5", "--first", "SEED"]),
     ("imports", &["imports", "--seeds", "100", "--first", "SEED"]),
     ("properties", &["properties"]),
     ("malformed", &["fuzz", "--seconds", "120"]),
     ("chaos", &["chaos"]),
+    ("chaos-9", &["chaos", "--nodes", "9"]),
     ("mutants", &["chaos", "--mutants"]),
     ("chart", &["chart"]),
     ("console", &["console"]),
     ("openapi", &["openapi"]),
     ("upgrade", &["upgrade"]),
+    ("upgrade-5", &["upgrade", "--nodes", "5", "--from", "0.3.0"]),
     ("soak", &["soak"]),
     ("fleet-kill", &["fleet", "kill"]),
+    ("fleet-kill-9", &["fleet", "kill", "--nodes", "9", "--devices", "20000"]),
+    ("fleet-bystander", &["fleet", "bystander"]),
     ("fleet-soak", &["fleet", "soak", "--minutes", "15"]),
     ("fleet-logins", &["fleet", "logins"]),
     ("fleet-sinks", &["fleet", "sinks"]),

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use std::path::Path;
 
 const BINARY_VARIABLE: &str = "ROLLCALL_BIN";
+const NODES_VARIABLE: &str = "ROLLCALL_NODES";
 
 #[derive(Clone, Copy, Subcommand)]
 pub(crate) enum Scenario {
@@ -31,6 +32,18 @@ pub(crate) enum Scenario {
         #[arg(long, default_value_t = 120)]
         seconds: u32,
     },
+    /// Count the mesh bytes per device, and check that a node without replicas or clients receives none. Requires root.
+    Bystander {
+        /// Number of devices of each kind.
+        #[arg(long, default_value_t = 2_000)]
+        devices: u32,
+        /// Number of nodes.
+        #[arg(long, default_value_t = 27)]
+        nodes: u32,
+        /// Number of partitions.
+        #[arg(long, default_value_t = 6)]
+        partitions: u32,
+    },
     /// Export a fleet to four sinks while one is down, one is slow and a node is killed, and check every exported status.
     Sinks {
         /// Number of devices.
@@ -44,23 +57,38 @@ pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
         Scenario::Kill { devices, nodes } => {
             ("fleet::node_loss", vec![("ROLLCALL_FLEET_DEVICES", devices), ("ROLLCALL_FLEET_NODES", nodes)])
         }
+        Scenario::Bystander { devices, nodes, partitions } => (
+            "bystander::",
+            vec![("ROLLCALL_DEVICES", devices), (NODES_VARIABLE, nodes), ("ROLLCALL_PARTITIONS", partitions)],
+        ),
         Scenario::Soak { minutes } => ("fleet::soak", vec![("ROLLCALL_FLEET_SOAK_MINUTES", minutes)]),
         Scenario::Sinks { devices } => ("integration::fleet", vec![("ROLLCALL_FLEET_DEVICES", devices)]),
         Scenario::Logins { seconds } => ("fleet::login_overload", vec![("ROLLCALL_FLEET_OVERLOAD_S", seconds)]),
     };
-    let mut environment: Vec<_> = sizes.into_iter().map(|(name, size)| (name, size.to_string())).collect();
     let mut steps = plan::cluster(Some(filter));
-    // A debug build is too slow for these loads.
-    if std::env::var_os(BINARY_VARIABLE).is_none() {
-        let arguments = ["build", "--release", "--package", "rollcall-server"];
-        steps.insert(0, plan::step("release build", &arguments, "fix the compiler errors"));
-        let binary = Path::new(&step::sibling_binary("rollcall")).with_file_name("../release/rollcall");
-        environment.push((BINARY_VARIABLE, binary.display().to_string()));
-    }
     if let Some(run) = steps.last_mut() {
         run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
         run.timeout = StepTimeout::None;
-        run.environment = environment;
+        run.environment = sizes.into_iter().map(|(name, size)| (name, size.to_string())).collect();
+    }
+    on_release_build(steps)
+}
+
+/// Makes the last step test a release build, unless `ROLLCALL_BIN` is set. A debug build is too slow for large loads.
+pub(crate) fn on_release_build(mut steps: Vec<Step>) -> Vec<Step> {
+    if let Some(run) = steps.last_mut().filter(|_| std::env::var_os(BINARY_VARIABLE).is_none()) {
+        let binary = Path::new(&step::sibling_binary("rollcall")).with_file_name("../release/rollcall");
+        run.environment.push((BINARY_VARIABLE, binary.display().to_string()));
+        let arguments = ["build", "--release", "--package", "rollcall-server"];
+        steps.insert(0, plan::step("release build", &arguments, "fix the compiler errors"));
+    }
+    steps
+}
+
+/// Sets the cluster size of the scenario that the last step runs.
+pub(crate) fn on_nodes(mut steps: Vec<Step>, nodes: u8) -> Vec<Step> {
+    if let Some(run) = steps.last_mut() {
+        run.environment.push((NODES_VARIABLE, nodes.to_string()));
     }
     steps
 }

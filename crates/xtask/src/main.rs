@@ -82,7 +82,7 @@ enum Command {
     /// drills and long load tests. Continues after a failure, and writes `report.md` to a new directory in
     /// `target/campaign/`.
     Campaign {
-        /// Start more rounds with new seeds until this many minutes have passed. One round takes about three hours.
+        /// Start more rounds with new seeds until this many minutes have passed. One round takes about four hours.
         #[arg(long, default_value_t = 0)]
         minutes: u64,
         /// Run only these parts (comma-separated).
@@ -115,6 +115,9 @@ enum Command {
     },
     /// Run generated client and operator operations on three nodes, and check every message against a reference model.
     Model {
+        /// Number of nodes. More than three use filtered feeds.
+        #[arg(long, default_value_t = 3)]
+        nodes: u8,
         /// Number of seeds to run.
         #[arg(long, default_value_t = 20)]
         seeds: u64,
@@ -170,6 +173,9 @@ enum Command {
     },
     /// Test a rolling upgrade under load: upgrade from an earlier release to this build, roll back, and upgrade again.
     Upgrade {
+        /// Number of nodes. With more than three, the load includes devices with their own subscriptions.
+        #[arg(long, default_value_t = 3)]
+        nodes: u8,
         /// The release or commit to upgrade from; by default each one in `tests/cluster/previous-release`. Its binary is
         /// built once and cached.
         #[arg(long, value_name = "REVISION")]
@@ -259,6 +265,9 @@ enum Command {
     /// root, `ip`, `tc`, `nft`, `iptables`, `strace`, `mkfs.ext4`, `python3` and libfaketime; `.ci/run` installs the
     /// tools.
     Chaos {
+        /// Number of nodes. More than three use filtered feeds and pattern routes, on a release build.
+        #[arg(long, default_value_t = 3, conflicts_with = "mutants")]
+        nodes: u8,
         /// Run only one cell (fault scenario) for each kind of failure.
         #[arg(long)]
         short: bool,
@@ -298,16 +307,18 @@ fn main() -> ExitCode {
         }
         Command::Simulate { seeds, first, seed } => (plan::simulate(first, seeds, seed), false),
         Command::RaftSimulate { seeds, first, seed } => (plan::raft_simulate(first, seeds, seed), false),
-        Command::Model { seed: Some(seed), .. } => (plan::model(seed, 1), false),
-        Command::Model { seeds, first, seed: None } => {
-            (plan::model(first.unwrap_or_else(plan::new_seed), seeds), false)
+        Command::Model { seed: Some(seed), nodes, .. } => (fleet::on_nodes(plan::model(seed, 1), nodes), false),
+        Command::Model { seeds, first, seed: None, nodes } => {
+            (fleet::on_nodes(plan::model(first.unwrap_or_else(plan::new_seed), seeds), nodes), false)
         }
         Command::Imports { seeds, first } => (plan::imports(first.unwrap_or_else(plan::new_seed), seeds), false),
         Command::Properties { test, cases } => (plan::properties(test, cases), false),
         Command::Fuzz { target, seconds, seed } => (plan::fuzz(target.as_deref(), seconds, seed), false),
         Command::Suites { paho, mosquitto } => (plan::suites(&paho, &mosquitto), false),
         Command::Cluster { scenario } => (plan::cluster(scenario.as_deref()), false),
-        Command::Upgrade { from } => return run_with_earlier_releases(from, usize::MAX, plan::upgrade),
+        Command::Upgrade { from, nodes } => {
+            return run_with_earlier_releases(from, usize::MAX, |before| fleet::on_nodes(plan::upgrade(before), nodes));
+        }
         Command::Kubernetes { from } => return run_with_earlier_releases(from, 1, plan::kubernetes),
         Command::Soak { minutes, rate } => (plan::soak(minutes, rate), false),
         Command::Fleet(scenario) => (fleet::steps(scenario), false),
@@ -321,13 +332,15 @@ fn main() -> ExitCode {
         Command::Package { binary } => (plan::package(binary.as_deref()), false),
         Command::Release(arguments) => (release::steps(&arguments), false),
         Command::PackageDrill => (plan::package_drill(), false),
-        Command::Chaos { short, cells, seed, seconds, mutants } => {
+        Command::Chaos { short, cells, seed, seconds, mutants, nodes } => {
             let mut arguments = Vec::new();
+            arguments.extend((!mutants).then(|| format!("--nodes={nodes}")));
             arguments.extend(short.then(|| "--short".to_owned()));
             arguments.extend(cells.map(|cells| format!("--cells={cells}")));
             arguments.extend(seed.map(|seed| format!("--seed={seed}")));
             arguments.extend(seconds.map(|seconds| format!("--seconds={seconds}")));
-            (plan::chaos(&arguments, mutants), false)
+            let steps = plan::chaos(&arguments, mutants);
+            (if nodes > 3 { fleet::on_release_build(steps) } else { steps }, false)
         }
     };
     if steps.is_empty() {
@@ -349,7 +362,7 @@ fn main() -> ExitCode {
 fn run_with_earlier_releases(
     given: Option<String>,
     releases_max: usize,
-    plan: fn(&std::path::Path) -> Vec<Step>,
+    plan: impl Fn(&std::path::Path) -> Vec<Step>,
 ) -> ExitCode {
     let report = |sentence: &String| eprintln!("xtask: {sentence}");
     let passes = |revision: &String| {
