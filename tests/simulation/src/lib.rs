@@ -4,8 +4,9 @@
 //! * `raft`: nodes that run the groups alone, for scripted faults.
 //! * `cluster`: nodes that also run leases, serving terms and the broker, with devices and random faults. Start at [`run()`].
 //! * `judge`: holds what happens in such a cluster against the promises.
+//! * [`script`]: the same nodes, with clients and faults that a test controls.
 //!
-//! Not simulated: sockets, the mesh, the store, and messages between nodes. They have tests of their own.
+//! Not simulated: sockets, the mesh's links and the store. They have tests of their own.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "in a harness, a failure is the failure of the test")]
@@ -14,6 +15,7 @@ mod cluster;
 pub mod history;
 mod judge;
 mod raft;
+pub mod script;
 mod world;
 
 pub use cluster::{

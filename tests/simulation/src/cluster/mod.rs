@@ -1,10 +1,13 @@
 //! Whole members with devices, under faults that a seed decides.
 
 pub(crate) mod campaign;
+pub(crate) mod client;
 mod devices;
+pub(crate) mod engine;
 mod faults;
+mod peers;
 pub(crate) mod plan;
-mod program;
+pub(crate) mod program;
 pub(crate) mod run;
 mod socket;
 mod subscribers;

@@ -1,7 +1,7 @@
-//! A process that is a whole member: the parts of `crates/node/src/components.rs` that presence depends on.
+//! A process that is a whole member: the parts of `crates/node/src/components.rs` that presence and messages depend on.
 
 use crate::{
-    cluster::surroundings::Surroundings,
+    cluster::{peers::Peers, surroundings::Surroundings},
     world::{
         journal::{Event, Journal},
         node::{Boot, Seat},
@@ -12,9 +12,10 @@ use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extension
 use rollcall_cluster::{LeaseTerms, ProcessIdentity};
 use rollcall_contracts::{PerCapacity, PerRate};
 use rollcall_controller::NodeLeaseGate;
+use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, ROUTE_DIGEST_INTERVAL};
 use rollcall_presence::FeedEntry;
 use rollcall_raft::FeedSink;
-use rollcall_serving::{Listeners, Member, MemberConfig, ServingLoop};
+use rollcall_serving::{EventDeliveryProgress, Listeners, Member, MemberConfig, ServingLoop};
 use rollcall_types::{FeedPosition, NodeId, PartitionId};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -26,7 +27,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const DRAIN_BUDGET: Duration = Duration::from_secs(2);
 
 /// Serves until it is stopped. `changed_lease_ms` is what its file says from its second start on.
-pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
+pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: BrokerConfig) {
     let connections = Connections::default();
     let Some(replication) = boot.replication(&connections).await else { return };
     let lease_ms = changed_lease_ms.filter(|_| boot.number > 1).unwrap_or(boot.common.founding.lease_ms);
@@ -43,27 +44,45 @@ pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
         sys_interval: Duration::ZERO,
     };
     let gate = Arc::new(NodeLeaseGate::without_counter(config.lease));
+    let (groups, progress) = (replication.groups().clone(), Arc::<EventDeliveryProgress>::default());
+    let inbox_routes = replication.inbox_routes().clone();
+    let forwarder =
+        Arc::new(Forwarder::new(boot.me, boot.links.clone(), broker.shared_strategy, Vec::new(), inbox_routes));
+    replication.follow_inbox_routes(forwarder.routes());
     let broker = Broker::new(
-        BrokerConfig { client_takeovers_per_minute: 0, ..BrokerConfig::default() },
+        BrokerConfig { node_name: boot.founder().name.0.clone(), ..broker },
         Dependencies {
             store: replication.presence().clone(),
             lease: gate.clone(),
             admission: Arc::new(Surroundings),
-            peers: Arc::new(Surroundings),
+            peers: forwarder.clone(),
             sessions: Arc::new(MemorySessions::default()),
             connections,
         },
-        Extensions { inboxes: Some(replication.inboxes().clone()), ..Extensions::default() },
+        Extensions {
+            routes: Some(forwarder.clone()),
+            inboxes: Some(replication.inboxes().clone()),
+            retained: Some(replication.retained().clone()),
+            owners: Some(Arc::new(MeshOwnerLinks(groups.clone()))),
+            scale_out: groups.scale_out().clone(),
+            session_links: Some(Arc::new(MeshSessionLinks { groups, forwarder: forwarder.clone() })),
+            event_progress: Some(progress.clone()),
+            ..Extensions::default()
+        },
     );
-    let member = Member::new(config, replication.clone(), broker, gate, Arc::default(), Arc::new(Surroundings));
-    replication.follow_inbox_routes(Arc::new(Surroundings));
+    let member = Member::new(config, replication.clone(), broker, gate, progress, Arc::new(Surroundings));
     replication.follow_feeds(&[Arc::new(Witness(boot.me, boot.common.journal.clone())), member.feed_reader()]);
     boot.seat.member.get_or_init(|| member.clone());
-    boot.seat.handler.get_or_init(|| member.clone());
-    let duties = CancellationToken::new();
-    member.spawn_background_tasks(&TaskTracker::new(), &duties);
+    boot.seat.forwarder.get_or_init(|| forwarder.clone());
+    let peers = Arc::new(Peers::new(member.clone(), forwarder.clone()));
+    boot.seat.handler.get_or_init(|| peers.clone());
+    let (tasks, duties) = (TaskTracker::new(), CancellationToken::new());
+    member.spawn_background_tasks(&tasks, &duties);
+    tasks.spawn(peers.clone().follow_members());
+    let stop = duties.clone();
+    tasks.spawn(async move { forwarder.send_digests_periodically(ROUTE_DIGEST_INTERVAL, stop).await });
     boot.found(&replication).await;
-    let serving = ServingLoop { member: &member, others: &Surroundings, leaving: &watch::Sender::new(false) };
+    let serving = ServingLoop { member: &member, others: &*peers, leaving: &watch::Sender::new(false) };
     serving.run(&mut &*boot.seat, boot.seat.stop.clone()).await.unwrap();
     duties.cancel();
     replication.resign_leadership().await;

@@ -112,7 +112,8 @@ pub fn scale_in(plan: Plan) -> Outcome {
 fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdict) -> Outcome {
     SIMULATED.set(mutant);
     let (journal, changed_lease_ms) = (Journal::kept(), plan.changed_lease_ms);
-    let program = move |boot| Box::pin(program::run(boot, changed_lease_ms)) as _;
+    let broker = BrokerConfig { client_takeovers_per_minute: 0, ..BrokerConfig::default() };
+    let program = move |boot| Box::pin(program::run(boot, changed_lease_ms, broker.clone())) as _;
     let mut world = World::running(&plan.setting(), journal.clone(), Arc::new(program));
     world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
     let (devices, judge) = (Devices::new(&plan, journal.clone()), Judge::new(plan.partitions, journal));

@@ -1,16 +1,11 @@
-//! What a member asks of the parts that are not simulated. Everybody may do everything, without a quota; no message leaves its
-//! node; no member objects to another.
+//! Stands in for admission and quotas, which are not simulated: every client may do everything, without a limit.
 
 use async_trait::async_trait;
-use rollcall_cluster::RejoinRejection;
 use rollcall_contracts::{
-    Account, Admission, AuthError, CapacityUsage, ConditionCheck, ConnectPermission, EnqueueFuture, Explanation,
-    FanOut, InboxRouteSink, NodeDelivery, PeerPublisher, PendingAcks, PerCapacity, PerRate, PermissionRequest,
-    PresentedCredentials, QuotaGranted, QuotaRefusal, QuotaShare, RateLimitedPacket, RateUsage, RoutePropagation,
-    SourceAddress, UnservedGroup,
+    Account, Admission, AuthError, CapacityUsage, ConnectPermission, Explanation, PerCapacity, PerRate,
+    PermissionRequest, PresentedCredentials, QuotaGranted, QuotaRefusal, QuotaShare, RateLimitedPacket, RateUsage,
+    SourceAddress,
 };
-use rollcall_serving::OtherMembers;
-use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, Message, NodeId, QoS};
 use std::sync::Arc;
 
 pub(super) struct Surroundings;
@@ -70,46 +65,4 @@ impl QuotaShare for Surroundings {
         false
     }
     fn revoke(&self) {}
-}
-
-impl InboxRouteSink for Surroundings {
-    fn set_inbox_index(&self, _: InboxGroup, _: rollcall_types::LogIndex) {}
-
-    fn set_inbox_routes(&self, _: InboxGroup, _: &[rollcall_inbox::Route]) {}
-}
-
-impl PeerPublisher for Surroundings {
-    fn plan_fan_out(&self, _: &str, _: QoS, _: u64, _: &dyn ConditionCheck) -> FanOut {
-        FanOut::local_only()
-    }
-    fn plan_event_fan_out(&self, _: &str, _: &ClientId, _: &dyn ConditionCheck) -> FanOut {
-        FanOut::local_only()
-    }
-    fn choose_next_destination(&self, _: &UnservedGroup) -> Option<Destination> {
-        None
-    }
-    fn member_destinations(&self, _: &str) -> Vec<(Destination, bool)> {
-        Vec::new()
-    }
-    fn inbox_routes_pending(&self) -> Option<RoutePropagation> {
-        None
-    }
-    fn publish_to_peers(&self, _: Arc<Message>, _: Vec<(NodeId, NodeDelivery)>) {}
-    fn publish(self: Arc<Self>, _: Arc<Message>, _: FanOut) -> EnqueueFuture {
-        PendingAcks::none().into_ready()
-    }
-    fn has_no_remote_targets(&self, _: &FanOut) -> bool {
-        true
-    }
-}
-
-#[async_trait]
-impl OtherMembers for Surroundings {
-    async fn wait_until_accepted(&self) -> Result<(), RejoinRejection> {
-        Ok(())
-    }
-    async fn current_rejection(&self) -> Option<RejoinRejection> {
-        None
-    }
-    async fn wait_for_routes(&self, _: Incarnation) {}
 }

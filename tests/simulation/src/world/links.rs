@@ -1,10 +1,13 @@
 //! How a simulated process calls its peers and answers them: what the mesh does in a real node.
 
-use crate::world::network::{Body, Network, Packet};
+use crate::world::network::{Body, CallHeader, Network, Packet};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::{CallError, PeerCall, PeerHandler, PeerLinks};
+use rollcall_mesh::{NextHop, PendingBatch, StreamTransport};
+use rollcall_proto::Kind;
 use rollcall_types::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,19 +15,21 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{mpsc::Receiver, oneshot},
+    sync::{mpsc::Receiver, oneshot, watch},
     task::JoinSet,
     time::timeout,
 };
 
-/// A snapshot's connection that says nothing for so long is given up; the mesh learns it from its keep-alive.
-const SNAPSHOT_SILENCE: Duration = Duration::from_secs(2);
+/// A snapshot or a stream batch fails after this time without a reply, as when the mesh's keep-alive closes the link.
+const LINK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The calls of one process.
 pub(crate) struct Links {
     me: NodeId,
     network: Network,
-    pending: Mutex<Pending>,
+    pending: Arc<Mutex<Pending>>,
+    /// Never changes, because relays are not simulated.
+    next_hops: watch::Sender<BTreeMap<NodeId, NextHop>>,
 }
 
 #[derive(Default)]
@@ -37,32 +42,44 @@ struct Pending {
 
 impl Links {
     /// `calls_from` must be greater than any number that an earlier process of the node used.
-    pub(crate) fn new(me: NodeId, network: Network, calls_from: u64) -> Self {
-        Links { me, network, pending: Mutex::new(Pending { last: calls_from, ..Pending::default() }) }
+    pub(crate) fn new(me: NodeId, members: impl Iterator<Item = NodeId>, network: Network, calls_from: u64) -> Self {
+        let pending = Arc::new(Mutex::new(Pending { last: calls_from, ..Pending::default() }));
+        let next_hops = watch::Sender::new(members.map(|node| (node, NextHop::Direct)).collect());
+        Links { me, network, pending, next_hops }
     }
 
-    async fn ask(&self, to: NodeId, body: Body, deadline: Duration) -> Result<Bytes, CallError> {
+    /// Sends a request at once. The future waits for the reply.
+    fn begin_call(
+        &self,
+        to: NodeId,
+        kind: u32,
+        group: u32,
+        body: Body,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let (reply, answer) = oneshot::channel();
-        let call = {
+        let number = {
             let mut pending = self.pending.lock();
             pending.last += 1;
-            let call = pending.last;
-            pending.waiting.insert((to, call), reply);
-            call
+            let number = pending.last;
+            pending.waiting.insert((to, number), reply);
+            number
         };
-        self.network.send(Packet { from: self.me, to, call, body });
-        let answer = timeout(deadline, answer).await;
-        let mut pending = self.pending.lock();
-        pending.waiting.remove(&(to, call));
-        let answer = match answer {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) | Err(_) => Err(CallError::Unknown("no answer in time".to_owned())),
-        };
-        match answer {
-            Ok(_) | Err(CallError::Refused(_)) => pending.silent.remove(&to),
-            Err(_) => pending.silent.insert(to),
-        };
-        answer
+        self.network.send(Packet { from: self.me, to, call: CallHeader { number, kind, group }, body });
+        let (answer, pending) = (timeout(deadline, answer), self.pending.clone());
+        Box::pin(async move {
+            let answer = match answer.await {
+                Ok(Ok(answer)) => answer,
+                Ok(Err(_)) | Err(_) => Err(CallError::Unknown("no answer in time".to_owned())),
+            };
+            let mut pending = pending.lock();
+            pending.waiting.remove(&(to, number));
+            match answer {
+                Ok(_) | Err(CallError::Refused(_)) => pending.silent.remove(&to),
+                Err(_) => pending.silent.insert(to),
+            };
+            answer
+        })
     }
 
     fn answered(&self, from: NodeId, call: u64, answer: Result<Bytes, CallError>) {
@@ -92,7 +109,7 @@ impl Links {
                 continue;
             }
             if let Body::Answer(answer) = body {
-                self.answered(from, call, answer);
+                self.answered(from, call.number, answer);
                 continue;
             }
             let Some(handler) = handler.get().cloned() else {
@@ -101,29 +118,35 @@ impl Links {
             };
             let links = Arc::clone(&self);
             work.spawn(async move {
-                if let Some(answer) = handle(&*handler, from, body).await {
+                if let Some(answer) = handle(&*handler, from, call, body).await {
                     links.answer(from, call, answer);
                 }
             });
         }
     }
 
-    fn answer(&self, to: NodeId, call: u64, answer: Result<Bytes, String>) {
+    fn answer(&self, to: NodeId, call: CallHeader, answer: Result<Bytes, String>) {
         let body = Body::Answer(answer.map_err(CallError::Refused));
         self.network.send(Packet { from: self.me, to, call, body });
     }
 }
 
 /// `None` when the caller has given up meanwhile: the mesh drops the work then.
-async fn handle(handler: &dyn PeerHandler, from: NodeId, body: Body) -> Option<Result<Bytes, String>> {
+async fn handle(
+    handler: &dyn PeerHandler,
+    from: NodeId,
+    call: CallHeader,
+    body: Body,
+) -> Option<Result<Bytes, String>> {
+    let CallHeader { kind, group, .. } = call;
     let within = |deadline_ms: u32| Duration::from_millis(u64::from(deadline_ms));
     match body {
-        Body::Call { kind, group, payload, deadline_ms } => {
+        Body::Call { payload, deadline_ms } => {
             timeout(within(deadline_ms), handler.handle(PeerCall { from, kind, group, payload, deadline_ms }))
                 .await
                 .ok()
         }
-        Body::Snapshot { group, head, data, deadline_ms } => {
+        Body::Snapshot { head, data, deadline_ms } => {
             timeout(within(deadline_ms), handler.install_snapshot(from, group, head, data)).await.ok()
         }
         Body::Answer(_) | Body::Closed => None,
@@ -142,7 +165,7 @@ impl PeerLinks for Links {
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
         let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
-        self.ask(to, Body::Call { kind, group, payload, deadline_ms }, deadline).await
+        self.begin_call(to, kind, group, Body::Call { payload, deadline_ms }, deadline).await
     }
 
     async fn send_snapshot(
@@ -154,10 +177,28 @@ impl PeerLinks for Links {
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
         let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
-        self.ask(to, Body::Snapshot { group, head, data, deadline_ms }, deadline.min(SNAPSHOT_SILENCE)).await
+        self.begin_call(
+            to,
+            Kind::Unspecified as u32,
+            group,
+            Body::Snapshot { head, data, deadline_ms },
+            deadline.min(LINK_TIMEOUT),
+        )
+        .await
     }
 
     fn is_reachable(&self, peer: NodeId) -> bool {
         !self.pending.lock().silent.contains(&peer)
+    }
+}
+
+impl StreamTransport for Links {
+    fn next_hops(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
+        self.next_hops.subscribe()
+    }
+
+    fn send_batch(&self, to: NodeId, payload: Bytes, deadline: Duration) -> Result<PendingBatch, CallError> {
+        let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
+        Ok(self.begin_call(to, Kind::Stream as u32, 0, Body::Call { payload, deadline_ms }, deadline.min(LINK_TIMEOUT)))
     }
 }

@@ -12,6 +12,7 @@ mod log;
 mod log_test;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod rules;
 mod watch;
 
 use crate::{
@@ -85,7 +86,7 @@ impl Setting {
 /// The world.
 pub struct World {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
-    network: Network,
+    pub(crate) network: Network,
     pub(crate) history: History,
     watch: Watch,
     pub(crate) load: Arc<AtomicBool>,

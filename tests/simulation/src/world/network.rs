@@ -1,19 +1,24 @@
 //! The simulated network: packets on their way between nodes, and what may happen to them there.
 //!
-//! It is harsher than the mesh that it stands for: packets overtake each other, also those of one lane, and each one may
+//! It is harsher than the mesh that it stands for: packets overtake each other, except stream batches, and each one may
 //! be lost by itself. A packet's delay is drawn from its own content and time, not from a common stream, so that it does
 //! not depend on the order in which a node's tasks happened to send.
 //!
 //! What does not belong here: how a node calls and answers (`links`).
 
-use crate::world::chance::Chance;
+use crate::world::{
+    chance::Chance,
+    rules::{Action, Calls, Rule, Rules},
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_contracts::CallError;
-use rollcall_types::NodeId;
+use rollcall_proto::Kind;
+use rollcall_types::{GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
+    mem::discriminant,
     sync::Arc,
 };
 use tokio::sync::mpsc::{Sender, error::TrySendError};
@@ -26,21 +31,35 @@ const LATE_US_MAX: u64 = 4_000_000;
 pub(crate) struct Packet {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
-    /// Number of the call, of the node that called.
-    pub(crate) call: u64,
+    pub(crate) call: CallHeader,
     pub(crate) body: Body,
+}
+
+/// Identifies the call that a request or a reply belongs to.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct CallHeader {
+    /// Unique among the caller's calls.
+    pub(crate) number: u64,
+    pub(crate) kind: u32,
+    pub(crate) group: u32,
+}
+
+impl CallHeader {
+    /// Returns true if the payloads may contain stream or message ids, which the seed does not determine.
+    fn has_random_ids(self) -> bool {
+        use Kind::{InboxPropose, InboxRead, PointToPoint, SessionHandover, Stream};
+        matches!(Kind::from_number(self.kind), Some(InboxPropose | InboxRead | PointToPoint | SessionHandover | Stream))
+            || GroupId(self.group).as_inbox_group().is_some()
+    }
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     Call {
-        kind: u32,
-        group: u32,
         payload: Bytes,
         deadline_ms: u32,
     },
     Snapshot {
-        group: u32,
         head: Bytes,
         data: Bytes,
         deadline_ms: u32,
@@ -56,9 +75,11 @@ impl Packet {
     fn digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.from, self.to).hash(&mut hasher);
+        let CallHeader { kind, group, .. } = self.call;
         match &self.body {
-            Body::Call { kind, group, payload, .. } => (0, kind, group, payload).hash(&mut hasher),
-            Body::Snapshot { group, head, data, .. } => (1, group, head, data).hash(&mut hasher),
+            body if self.call.has_random_ids() => (kind, group, discriminant(body)).hash(&mut hasher),
+            Body::Call { payload, .. } => (0, kind, group, payload).hash(&mut hasher),
+            Body::Snapshot { head, data, .. } => (1, group, head, data).hash(&mut hasher),
             Body::Closed => {}
             Body::Answer(Ok(bytes)) => (2, bytes).hash(&mut hasher),
             Body::Answer(Err(error)) => (3, error.to_string()).hash(&mut hasher),
@@ -115,6 +136,9 @@ struct State {
     /// By time of arrival; the rest of the key makes an order that does not depend on who sent first.
     under_way: BTreeMap<(u64, u64, u64), Packet>,
     held: Vec<Packet>,
+    rules: Rules,
+    /// The arrival time of each link's latest stream batch.
+    last_batch_us: BTreeMap<(NodeId, NodeId), u64>,
     sent: u64,
     inboxes: BTreeMap<NodeId, Sender<Packet>>,
     trace: DefaultHasher,
@@ -130,6 +154,8 @@ impl Network {
             cuts: BTreeMap::new(),
             under_way: BTreeMap::new(),
             held: Vec::new(),
+            rules: Rules::default(),
+            last_batch_us: BTreeMap::new(),
             sent: 0,
             inboxes: BTreeMap::new(),
             trace: DefaultHasher::new(),
@@ -151,7 +177,9 @@ impl Network {
     /// The others learn that the node's process has exited, as they would not of a machine without power.
     pub(crate) fn close(&self, from: NodeId) {
         let peers: Vec<NodeId> = self.state.lock().inboxes.keys().copied().collect();
-        peers.into_iter().for_each(|to| self.send(Packet { from, to, call: 0, body: Body::Closed }));
+        peers
+            .into_iter()
+            .for_each(|to| self.send(Packet { from, to, call: CallHeader::default(), body: Body::Closed }));
     }
 
     pub(crate) fn send(&self, packet: Packet) {
@@ -178,6 +206,19 @@ impl Network {
         self.state.lock().cuts.insert((from, to), cut);
     }
 
+    pub(crate) fn add_rule(&self, calls: Calls, action: Action) -> Rule {
+        self.state.lock().rules.add(calls, action)
+    }
+
+    pub(crate) fn release(&self, rule: Rule) {
+        let mut state = self.state.lock();
+        state.rules.release(rule).into_iter().for_each(|packet| state.send(packet));
+    }
+
+    pub(crate) fn matched(&self, rule: Rule) -> u64 {
+        self.state.lock().rules.matched(rule)
+    }
+
     /// Ends the cuts of these links, or all.
     pub(crate) fn heal(&self, links: Option<&BTreeSet<(NodeId, NodeId)>>) {
         let mut state = self.state.lock();
@@ -196,6 +237,7 @@ impl Network {
 
 impl State {
     fn send(&mut self, packet: Packet) {
+        let Some(packet) = self.rules.apply(packet) else { return };
         let digest = packet.digest();
         let mut chance = Chance::new(self.seed, &[self.now_us, digest]);
         if chance.below(1000) < self.weather.lost_per_mille {
@@ -211,7 +253,12 @@ impl State {
                 if chance.per_mille(self.weather.late_per_mille) {
                     delay += chance.below(LATE_US_MAX);
                 }
-                if chance.per_mille(self.weather.doubled_per_mille) {
+                if packet.call.kind == Kind::Stream as u32 && matches!(packet.body, Body::Call { .. }) {
+                    // Streams rely on the mesh, which keeps their batches in order and never repeats a call.
+                    let last_us = self.last_batch_us.entry((packet.from, packet.to)).or_default();
+                    *last_us = (self.now_us + delay).max(*last_us);
+                    delay = *last_us - self.now_us;
+                } else if chance.per_mille(self.weather.doubled_per_mille) {
                     let again = delay + chance.between(1, LATE_US_MAX);
                     self.under_way.insert((self.now_us + again, digest, self.sent), packet.clone());
                 }

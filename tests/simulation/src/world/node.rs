@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use rollcall_broker::Connections;
 use rollcall_cluster::{BootstrapMember, ClusterBootstrap};
 use rollcall_contracts::PeerHandler;
+use rollcall_forwarding::Forwarder;
 use rollcall_raft::{AnyStores, GroupsConfig, Replication};
 use rollcall_serving::{Member, ServeError};
 use rollcall_storage::simulation;
@@ -77,6 +78,7 @@ pub(crate) struct Seat {
     pub(crate) handler: Arc<OnceLock<Arc<dyn PeerHandler>>>,
     /// Where it runs more than the groups.
     pub(crate) member: OnceLock<Arc<Member>>,
+    pub(crate) forwarder: OnceLock<Arc<Forwarder>>,
     /// Clients can come in.
     pub(crate) serves: AtomicBool,
     /// Its program has come to its end.
@@ -99,7 +101,8 @@ impl Node {
         let seat = Arc::new(Seat::default());
         let (inbox, arriving) = tokio::sync::mpsc::channel(INBOX_MAX);
         self.common.network.listen(self.id, inbox);
-        let links = Arc::new(Links::new(self.id, self.common.network.clone(), self.boots << 32));
+        let members = self.common.founding.members.iter().map(|member| member.id);
+        let links = Arc::new(Links::new(self.id, members, self.common.network.clone(), self.boots << 32));
         let begun = runtime.block_on(async { Instant::now() });
         runtime.spawn(Arc::clone(&links).serve(arriving, Arc::clone(&seat.handler)));
         let (stores, write) = MemoryStores::open(self.disk.clone(), self.common.journal.clone());
@@ -224,7 +227,7 @@ pub(crate) struct Boot {
     pub(crate) common: Common,
     pub(crate) seat: Arc<Seat>,
     stores: Arc<MemoryStores>,
-    links: Arc<Links>,
+    pub(crate) links: Arc<Links>,
 }
 
 impl Boot {

@@ -1,0 +1,298 @@
+//! An MQTT 5 client that exchanges decoded packets with a node, without delay, and acknowledges what it receives.
+
+use parking_lot::Mutex;
+use rollcall_session::{
+    Outgoing, OutgoingPublish, Packet, Publish, RequestedSubscription, RetainHandling, Subscribe, SubscribeResult,
+};
+use rollcall_types::{Message, MessageProperties, Protocol, QoS, Will};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    num::NonZeroU16,
+    sync::{Arc, OnceLock},
+    task::Waker,
+};
+
+/// Longer than any run.
+const SESSION_EXPIRY_S: u32 = 3600;
+const RECEIVE_MAXIMUM: u16 = 100;
+/// Reason codes from this value on are failures.
+const FAILURE: u8 = 0x80;
+
+/// The options of a CONNECT.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Connect(pub rollcall_session::Connect);
+
+impl Connect {
+    pub fn clean(client_id: &str) -> Self {
+        Connect(rollcall_session::Connect {
+            protocol: Protocol::V5,
+            client_id: client_id.to_owned(),
+            clean_start: true,
+            keep_alive_s: 0,
+            username: None,
+            password: None,
+            will: None,
+            session_expiry_s: 0,
+            receive_maximum: RECEIVE_MAXIMUM,
+            topic_alias_maximum: 0,
+            authentication_method: None,
+            authentication_data: Vec::new(),
+            user_properties: Vec::new(),
+        })
+    }
+
+    pub fn persistent(client_id: &str) -> Self {
+        let clean = Connect::clean(client_id).0;
+        Connect(rollcall_session::Connect { clean_start: false, session_expiry_s: SESSION_EXPIRY_S, ..clean })
+    }
+
+    pub fn will(mut self, topic: &str, payload: &str, qos: QoS) -> Self {
+        self.0.will = Some(Will { message: message(topic, payload, qos, false), delay_s: 0 });
+        self
+    }
+
+    pub fn retained_will(mut self, topic: &str, payload: &str, qos: QoS) -> Self {
+        self.0.will = Some(Will { message: message(topic, payload, qos, true), delay_s: 0 });
+        self
+    }
+
+    pub fn will_delay(mut self, delay_s: u32) -> Self {
+        self.0.will.as_mut().expect("set the will before its delay").delay_s = delay_s;
+        self
+    }
+}
+
+fn message(topic: &str, payload: &str, qos: QoS, retain: bool) -> Message {
+    Message { topic: topic.to_owned(), payload: payload.into(), qos, retain, properties: MessageProperties::default() }
+}
+
+/// A message that a client has passed to its application.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Received {
+    pub topic: String,
+    pub payload: String,
+    pub qos: QoS,
+    pub retain: bool,
+    pub dup: bool,
+}
+
+/// The acknowledgement of a request.
+#[derive(Clone, Default, Debug)]
+pub struct Ack(Arc<OnceLock<u8>>);
+
+impl Ack {
+    /// Returns the reason code, once it has arrived.
+    #[must_use]
+    pub fn code(&self) -> Option<u8> {
+        self.0.get().copied()
+    }
+
+    #[must_use]
+    pub fn is_acked(&self) -> bool {
+        self.code().is_some_and(|code| code < FAILURE)
+    }
+}
+
+/// The state that a client keeps between the connections of a session.
+#[derive(Default)]
+pub(crate) struct ClientSession {
+    last_packet_id: u16,
+    /// The QoS 2 messages that were received and not yet released.
+    unreleased: BTreeSet<NonZeroU16>,
+}
+
+/// The state of one connection, shared by its two ends.
+#[derive(Default)]
+pub(crate) struct Wire {
+    pub(crate) requests: VecDeque<Packet>,
+    /// The node reads these even while the requests must wait.
+    pub(crate) acknowledgements: VecDeque<Packet>,
+    pub(crate) node_waker: Option<Waker>,
+    pub(crate) closed_by_client: bool,
+    pub(crate) closed_by_node: bool,
+    has_stopped_reading: bool,
+    session: Arc<Mutex<ClientSession>>,
+    /// `None` until CONNACK.
+    session_present: Option<bool>,
+    awaited: BTreeMap<NonZeroU16, Ack>,
+    received: Vec<Received>,
+}
+
+impl Wire {
+    /// Handles a packet from the node.
+    pub(crate) fn receive(&mut self, packet: Outgoing) {
+        match packet {
+            _ if self.has_stopped_reading => {}
+            Outgoing::ConnAck(connack) => {
+                self.session_present = Some(connack.session_present);
+                if !connack.session_present {
+                    self.session.lock().unreleased.clear();
+                }
+            }
+            Outgoing::Publish(publish) => self.receive_message(publish),
+            Outgoing::PubRec(id, code) if code.byte() < FAILURE => self.requests.push_back(Packet::PubRel(id)),
+            Outgoing::PubAck(id, code) | Outgoing::PubRec(id, code) | Outgoing::PubComp(id, code) => {
+                self.complete(id, code.byte());
+            }
+            Outgoing::PubRel(id, _) => {
+                self.session.lock().unreleased.remove(&id);
+                self.acknowledgements.push_back(Packet::PubComp(id));
+            }
+            Outgoing::SubAck(id, results) => match results[0] {
+                SubscribeResult::Granted { qos, .. } => self.complete(id, qos as u8),
+                SubscribeResult::Refused(code) => self.complete(id, code.byte()),
+                SubscribeResult::InvalidCondition { .. } => self.complete(id, FAILURE),
+            },
+            Outgoing::UnsubAck(id, _) => self.complete(id, 0),
+            Outgoing::PingResp | Outgoing::Auth(_) | Outgoing::Disconnect { .. } => {}
+        }
+    }
+
+    fn receive_message(&mut self, OutgoingPublish { delivery, packet_id, dup, .. }: OutgoingPublish) {
+        match packet_id {
+            Some(packet_id) if delivery.qos == QoS::ExactlyOnce => {
+                self.acknowledgements.push_back(Packet::PubRec { packet_id, refused: false });
+                if !self.session.lock().unreleased.insert(packet_id) {
+                    return;
+                }
+            }
+            Some(packet_id) => self.acknowledgements.push_back(Packet::PubAck(packet_id)),
+            None => {}
+        }
+        let (topic, payload) = (delivery.message.topic.clone(), String::from_utf8_lossy(&delivery.message.payload));
+        self.received.push(Received {
+            topic,
+            payload: payload.into_owned(),
+            qos: delivery.qos,
+            retain: delivery.retain,
+            dup,
+        });
+    }
+
+    fn complete(&mut self, id: NonZeroU16, code: u8) {
+        if let Some(ack) = self.awaited.remove(&id) {
+            ack.0.get_or_init(|| code);
+        }
+    }
+
+    fn wake_node(&mut self) {
+        if let Some(waker) = self.node_waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+/// The client's end of a connection. No method waits, and dropping it leaves the connection open.
+#[derive(Clone)]
+pub struct Client(pub(crate) Arc<Mutex<Wire>>);
+
+impl Client {
+    pub(crate) fn new(connect: Connect, session: Arc<Mutex<ClientSession>>) -> Self {
+        let requests = VecDeque::from([Packet::Connect(Box::new(connect.0))]);
+        Client(Arc::new(Mutex::new(Wire { requests, session, ..Wire::default() })))
+    }
+
+    pub fn subscribe(&self, filter: &str, qos: QoS) -> Ack {
+        let filters = vec![RequestedSubscription {
+            filter: filter.to_owned(),
+            qos,
+            no_local: false,
+            retain_as_published: false,
+            retain_handling: RetainHandling::AtSubscribe,
+        }];
+        self.request(|packet_id| {
+            Packet::Subscribe(Subscribe { packet_id, subscription_id: None, user: Vec::new(), filters })
+        })
+    }
+
+    pub fn unsubscribe(&self, filter: &str) -> Ack {
+        self.request(|packet_id| Packet::Unsubscribe { packet_id, filters: vec![filter.to_owned()], user: Vec::new() })
+    }
+
+    /// At QoS 0, the result counts as acknowledged at once.
+    pub fn publish(&self, topic: &str, payload: &str, qos: QoS) -> Ack {
+        self.publish_message(message(topic, payload, qos, false))
+    }
+
+    pub fn publish_retained(&self, topic: &str, payload: &str, qos: QoS) -> Ack {
+        self.publish_message(message(topic, payload, qos, true))
+    }
+
+    fn publish_message(&self, message: Message) -> Ack {
+        let (qos, message) = (message.qos, Arc::new(message));
+        let packet = |packet_id| {
+            Packet::Publish(Publish { message, packet_id, dup: false, topic_alias: None, has_subscription_id: false })
+        };
+        if qos == QoS::AtMostOnce {
+            self.send(packet(None));
+            return Ack(Arc::new(OnceLock::from(0)));
+        }
+        self.request(|packet_id| packet(Some(packet_id)))
+    }
+
+    /// Sends the packet that `build` returns for an unused packet identifier.
+    pub fn request(&self, build: impl FnOnce(NonZeroU16) -> Packet) -> Ack {
+        let (session, ack) = (self.0.lock().session.clone(), Ack::default());
+        session.lock().last_packet_id += 1;
+        let packet_id = NonZeroU16::new(session.lock().last_packet_id).unwrap();
+        self.0.lock().awaited.insert(packet_id, ack.clone());
+        self.send(build(packet_id));
+        ack
+    }
+
+    fn send(&self, packet: Packet) {
+        let mut wire = self.0.lock();
+        wire.requests.push_back(packet);
+        wire.wake_node();
+    }
+
+    /// Sends a DISCONNECT that discards the will.
+    pub fn disconnect(&self) {
+        self.send(Packet::Disconnect { reason: 0, session_expiry_s: None });
+    }
+
+    /// Closes the socket without DISCONNECT. The node still reads the packets that were sent before.
+    pub fn abort(&self) {
+        self.stop_reading();
+        let mut wire = self.0.lock();
+        wire.closed_by_client = true;
+        wire.wake_node();
+    }
+
+    /// Ignores all further packets, like a device that has lost its network. The node does not notice.
+    pub fn stop_reading(&self) {
+        self.0.lock().has_stopped_reading = true;
+    }
+
+    #[must_use]
+    pub fn has_connack(&self) -> bool {
+        self.0.lock().session_present.is_some()
+    }
+
+    #[must_use]
+    pub fn session_present(&self) -> bool {
+        self.0.lock().session_present == Some(true)
+    }
+
+    /// Returns true if the node has closed the connection or has died.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.0.lock().closed_by_node
+    }
+
+    #[must_use]
+    pub fn received(&self) -> Vec<Received> {
+        self.0.lock().received.clone()
+    }
+
+    /// Removes and returns the received messages.
+    pub fn take_received(&self) -> Vec<Received> {
+        std::mem::take(&mut self.0.lock().received)
+    }
+
+    #[must_use]
+    pub fn payloads(&self) -> Vec<String> {
+        self.0.lock().received.iter().map(|message| message.payload.clone()).collect()
+    }
+}

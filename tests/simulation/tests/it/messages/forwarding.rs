@@ -1,0 +1,67 @@
+//! Messages between clients of different nodes.
+
+use rollcall_contracts::mutants::Mutant;
+use rollcall_proto::Kind;
+use rollcall_test_simulation::script::{Calls, Connect, Setup, catches, ensure, passes};
+use rollcall_types::QoS;
+
+#[test]
+fn an_acknowledged_message_survives_the_death_of_the_publishers_node() {
+    catches(Mutant::AcknowledgedBeforePeerReceipt, Setup::default(), |c| {
+        let (subscriber, publisher) = (c.connect(4, Connect::clean("s")), c.connect(5, Connect::clean("p")));
+        c.subscribe(&subscriber, "orders", QoS::AtLeastOnce);
+        let delayed = c.hold(Calls::of(Kind::Stream).from(5).to(4));
+        let sent = publisher.publish("orders", "first", QoS::AtLeastOnce);
+        if c.within(300, "PUBACK", |_| sent.is_acked()).is_err() {
+            c.release(delayed);
+            c.until("PUBACK", |_| sent.is_acked());
+        }
+        c.kill(5);
+        c.expect_payloads(&subscriber, &["first"])
+    });
+}
+
+#[test]
+fn a_retransmitted_batch_is_delivered_once() {
+    passes(Setup::default(), |c| {
+        let (subscriber, publisher) = (c.connect(4, Connect::clean("s")), c.connect(5, Connect::clean("p")));
+        c.subscribe(&subscriber, "orders", QoS::ExactlyOnce);
+        let batches = c.count(Calls::of(Kind::Stream).from(5).to(4).containing("first"));
+        let lost = c.lose(Calls::of(Kind::Stream).from(5).to(4).replies());
+        publisher.publish("orders", "first", QoS::ExactlyOnce);
+        c.expect_payloads(&subscriber, &["first"])?;
+        c.release(lost);
+        c.publish(&publisher, "orders", "second", QoS::ExactlyOnce);
+        assert_eq!(c.matched(batches), 2);
+        c.expect_payloads(&subscriber, &["first", "second"])
+    });
+}
+
+#[test]
+fn a_session_that_resumes_on_another_node_receives_its_queued_messages_and_wills() {
+    passes(Setup::default(), |c| {
+        let publisher = c.connect(5, Connect::clean("p").will("orders", "will", QoS::AtLeastOnce));
+        let retained = publisher.publish_retained("orders", "retained", QoS::AtLeastOnce);
+        c.until("PUBACK", |_| retained.is_acked());
+        let first = c.connect(4, Connect::persistent("s"));
+        c.subscribe(&first, "orders", QoS::ExactlyOnce);
+        c.expect_payloads(&first, &["retained"])?;
+        first.disconnect();
+        c.until("the connection closes", |_| first.is_closed());
+        c.publish(&publisher, "orders", "queued", QoS::ExactlyOnce);
+        publisher.abort();
+        let second = c.connect(1, Connect::persistent("s"));
+        ensure(second.session_present(), "the session is lost")?;
+        c.expect_payloads(&second, &["queued", "will"])
+    });
+}
+
+#[test]
+fn scripts_start_with_filtered_feeds_and_pattern_routes() {
+    passes(Setup::default(), |c| {
+        (1..=5).try_for_each(|node| {
+            let gate = c.member(node).replication.groups().scale_out().clone();
+            ensure(gate.filtered_feeds() && gate.pattern_routes(), format!("node {node} has {gate:?}"))
+        })
+    });
+}

@@ -1,0 +1,3 @@
+//! Scripted interleavings of clients, messages and faults.
+
+mod forwarding;
