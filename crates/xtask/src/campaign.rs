@@ -22,9 +22,10 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 28] = [
+const PARTS: [(&str, &[&str]); 29] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
+    ("messages", &["simulate", "--fleet", "--seeds", "200", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
     ("model", &["model", "--seeds", "20", "--first", "SEED"]),
     ("model-6", &["model", "--nodes", "6", "--seeds", "5", "--first", "SEED"]),

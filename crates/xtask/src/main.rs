@@ -100,6 +100,9 @@ enum Command {
         /// Run only this seed and print its full trace.
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
+        /// Check messages, wills and events on clusters with more nodes than replicas.
+        #[arg(long)]
+        fleet: bool,
     },
     /// Simulate the raft crate under faults generated from seeds (`tests/simulation`).
     RaftSimulate {
@@ -305,7 +308,7 @@ fn main() -> ExitCode {
         Command::Campaign { minutes, only } => {
             return campaign::run(std::time::Duration::from_secs(60 * minutes), &only);
         }
-        Command::Simulate { seeds, first, seed } => (plan::simulate(first, seeds, seed), false),
+        Command::Simulate { seeds, first, seed, fleet } => (plan::simulate(first, seeds, seed, fleet), false),
         Command::RaftSimulate { seeds, first, seed } => (plan::raft_simulate(first, seeds, seed), false),
         Command::Model { seed: Some(seed), nodes, .. } => (fleet::on_nodes(plan::model(seed, 1), nodes), false),
         Command::Model { seeds, first, seed: None, nodes } => {

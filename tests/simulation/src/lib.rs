@@ -4,6 +4,7 @@
 //! * `raft`: nodes that run the groups alone, for scripted faults.
 //! * `cluster`: nodes that also run leases, serving terms and the broker, with devices and random faults. Start at [`run()`].
 //! * `judge`: holds what happens in such a cluster against the promises.
+//! * `fleet`: the same nodes, with random MQTT traffic. Start at [`run_fleet`].
 //! * [`script`]: the same nodes, with clients and faults that a test controls.
 //!
 //! Not simulated: sockets, the mesh's links and the store. They have tests of their own.
@@ -12,9 +13,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "in a harness, a failure is the failure of the test")]
 
 mod cluster;
+mod fleet;
 pub mod history;
 mod judge;
 mod raft;
+mod replay;
 pub mod script;
 mod world;
 
@@ -23,8 +26,10 @@ pub use cluster::{
     plan::{Fault, Plan},
     run::{Outcome, rolling_restart, run, scale_in, upgrade},
 };
+pub use fleet::run_fleet;
 pub use judge::facts::Figures;
 pub use raft::check;
+pub use replay::{libfaketime, run_seed};
 pub use world::{
     Pending, Setting, WITHIN, World, chance,
     disk::Faults,

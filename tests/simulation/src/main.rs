@@ -3,8 +3,8 @@
 #![forbid(unsafe_code)]
 
 use clap::Parser;
-use rollcall_test_simulation::{Plan, campaign, run};
-use std::process::ExitCode;
+use rollcall_test_simulation::{Plan, Summary, campaign, libfaketime, run, run_fleet, run_seed};
+use std::{io, process::ExitCode};
 
 /// Runs clusters under faults that seeds decide.
 #[derive(Parser)]
@@ -19,27 +19,34 @@ struct Arguments {
     /// Run this seed alone, with everything that happens.
     #[arg(long, conflicts_with_all = ["seeds", "first"])]
     seed: Option<u64>,
+    /// Check messages, wills and events on clusters with more nodes than replicas.
+    #[arg(long)]
+    fleet: bool,
+    /// Run the seed in this process, and print its trace and summary as JSON.
+    #[arg(long, hide = true, requires = "seed")]
+    child: bool,
 }
 
-fn main() -> ExitCode {
-    let Arguments { seeds, first, seed } = Arguments::parse();
-    match seed {
-        Some(seed) => one(seed),
-        None => many(first, seeds),
+fn main() -> io::Result<ExitCode> {
+    let Arguments { seeds, first, seed, fleet, child } = Arguments::parse();
+    if let Some(seed) = seed.filter(|_| child) {
+        let outcome = if fleet { run_fleet(Plan::for_fleet(seed), None) } else { run(Plan::new(seed), None) };
+        let trace = format!("{:?}\n{}\n{}", outcome.plan, outcome.trace.join("\n"), outcome.verdict());
+        println!("{}", serde_json::json!([trace, Summary::of(&outcome)]));
+        return Ok(ExitCode::SUCCESS);
     }
-}
-
-fn one(seed: u64) -> ExitCode {
-    let outcome = run(Plan::new(seed), None);
-    println!("{:?}\n{}\n{}", outcome.plan, outcome.trace.join("\n"), outcome.verdict());
-    if outcome.failure.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-fn many(first: u64, seeds: u64) -> ExitCode {
-    let summary = campaign(first, seeds);
-    for failure in &summary.failures {
-        println!("{failure}\n");
+    if libfaketime().is_none() {
+        eprintln!("libfaketime is not installed, so two runs of a seed may differ");
     }
-    println!("{}", summary.report());
-    if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let program = std::env::current_exe()?;
+    let (report, summary) = match seed {
+        Some(seed) => run_seed(&program, seed, fleet),
+        None => {
+            let summary = campaign(first, seeds, |seed| run_seed(&program, seed, fleet).1);
+            summary.failures.iter().for_each(|failure| println!("{failure}\n"));
+            (summary.report(), summary)
+        }
+    };
+    println!("{report}");
+    Ok(if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -9,7 +9,8 @@ use crate::step::{Step, StepTimeout};
 
 /// Tests that take minutes each. CI skips them, and runs the same faults against Kafka, on a smaller cluster or with
 /// fewer seeds; `verify` and the campaign run them.
-const LONG_TESTS: [&str; 5] = [
+const LONG_TESTS: [&str; 6] = [
+    "fleet_mutants::",
     "seeds::no_seed_breaks_a_promise",
     "a_large_cluster_loses_four_nodes",
     "rocketmq_loses_nothing_through_outages",

@@ -4,13 +4,14 @@ use super::{build, build_binaries, step};
 use crate::step::{Program, Step};
 
 /// Runs the cluster simulation with a range of seeds or a single seed.
-pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<Step> {
+pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>, fleet: bool) -> Vec<Step> {
     let repair = "rerun a failing seed with --seed to find the cause";
     let mut run = Step { program: Some(Program::Built("simulate")), ..step("seeds", &[], repair) };
     match seed {
         Some(seed) => run.arguments.extend(["--seed".to_owned(), seed.to_string()]),
         None => run.arguments.extend([format!("--first={first}"), format!("--seeds={seeds}")]),
     }
+    run.arguments.extend(fleet.then(|| "--fleet".to_owned()));
     vec![build_binaries(), run]
 }
 

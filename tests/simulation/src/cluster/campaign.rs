@@ -1,12 +1,6 @@
 //! Many seeds, over as many threads as the machine has.
 
-use crate::{
-    cluster::{
-        plan::Plan,
-        run::{Outcome, run},
-    },
-    judge::facts::Figures,
-};
+use crate::{cluster::run::Outcome, judge::facts::Figures};
 use std::{
     sync::{
         Mutex,
@@ -20,7 +14,7 @@ use std::{
 const FAILURES_MAX: usize = 5;
 
 /// What many seeds came to.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Summary {
     /// Seeds run.
     pub seeds: u64,
@@ -35,8 +29,7 @@ pub struct Summary {
 }
 
 /// Runs the seeds from `first` on.
-#[must_use]
-pub fn campaign(first: u64, seeds: u64) -> Summary {
+pub fn campaign(first: u64, seeds: u64, run_seed: impl Fn(u64) -> Summary + Sync) -> Summary {
     let began = Instant::now();
     let next = AtomicU64::new(first);
     let summary = Mutex::new(Summary::default());
@@ -50,8 +43,8 @@ pub fn campaign(first: u64, seeds: u64) -> Summary {
                     if seed >= first.saturating_add(seeds) || full {
                         return;
                     }
-                    let outcome = run(Plan::new(seed), None);
-                    summary.lock().unwrap().add(&outcome);
+                    let result = run_seed(seed);
+                    summary.lock().unwrap().add(result);
                 }
             });
         }
@@ -62,13 +55,18 @@ pub fn campaign(first: u64, seeds: u64) -> Summary {
 }
 
 impl Summary {
-    fn add(&mut self, outcome: &Outcome) {
-        self.seeds += 1;
-        self.simulated += Duration::from_millis(outcome.simulated_ms);
-        self.figures = self.figures.plus(outcome.figures);
-        if outcome.failure.is_some() {
-            self.failures.push(outcome.report());
-        }
+    #[must_use]
+    pub fn of(outcome: &Outcome) -> Self {
+        let failures = outcome.failure.iter().map(|_| outcome.report()).collect();
+        let simulated = Duration::from_millis(outcome.simulated_ms);
+        Summary { seeds: 1, failures, simulated, took: Duration::ZERO, figures: outcome.figures }
+    }
+
+    fn add(&mut self, other: Summary) {
+        self.seeds += other.seeds;
+        self.simulated += other.simulated;
+        self.figures = self.figures.plus(other.figures);
+        self.failures.extend(other.failures);
     }
 
     /// A few lines about all of it.

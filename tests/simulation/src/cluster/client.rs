@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use rollcall_session::{
     Outgoing, OutgoingPublish, Packet, Publish, RequestedSubscription, RetainHandling, Subscribe, SubscribeResult,
 };
-use rollcall_types::{Message, MessageProperties, Protocol, QoS, Will};
+use rollcall_types::{Epoch, Message, MessageProperties, Protocol, QoS, Will};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     num::NonZeroU16,
@@ -111,11 +111,13 @@ pub(crate) struct Wire {
     pub(crate) node_waker: Option<Waker>,
     pub(crate) closed_by_client: bool,
     pub(crate) closed_by_node: bool,
+    pub(crate) epoch: Option<Epoch>,
     has_stopped_reading: bool,
     session: Arc<Mutex<ClientSession>>,
     /// `None` until CONNACK.
     session_present: Option<bool>,
-    awaited: BTreeMap<NonZeroU16, Ack>,
+    /// The last packet of each request that has no final response.
+    awaited: BTreeMap<NonZeroU16, (Packet, Ack)>,
     received: Vec<Received>,
 }
 
@@ -131,7 +133,10 @@ impl Wire {
                 }
             }
             Outgoing::Publish(publish) => self.receive_message(publish),
-            Outgoing::PubRec(id, code) if code.byte() < FAILURE => self.requests.push_back(Packet::PubRel(id)),
+            Outgoing::PubRec(id, code) if code.byte() < FAILURE => {
+                self.awaited.entry(id).and_modify(|(packet, _)| *packet = Packet::PubRel(id));
+                self.requests.push_back(Packet::PubRel(id));
+            }
             Outgoing::PubAck(id, code) | Outgoing::PubRec(id, code) | Outgoing::PubComp(id, code) => {
                 self.complete(id, code.byte());
             }
@@ -171,7 +176,7 @@ impl Wire {
     }
 
     fn complete(&mut self, id: NonZeroU16, code: u8) {
-        if let Some(ack) = self.awaited.remove(&id) {
+        if let Some((_, ack)) = self.awaited.remove(&id) {
             ack.0.get_or_init(|| code);
         }
     }
@@ -236,9 +241,36 @@ impl Client {
         let (session, ack) = (self.0.lock().session.clone(), Ack::default());
         session.lock().last_packet_id += 1;
         let packet_id = NonZeroU16::new(session.lock().last_packet_id).unwrap();
-        self.0.lock().awaited.insert(packet_id, ack.clone());
-        self.send(build(packet_id));
+        let packet = build(packet_id);
+        self.0.lock().awaited.insert(packet_id, (packet.clone(), ack.clone()));
+        self.send(packet);
         ack
+    }
+
+    /// Continues the unfinished publishes of the session's previous connection. Returns the payloads that it resends.
+    pub fn resend_from(&self, previous: &Client) -> Vec<String> {
+        let (unfinished, mut payloads) = (std::mem::take(&mut previous.0.lock().awaited), Vec::new());
+        for (packet_id, (mut packet, ack)) in unfinished {
+            match &mut packet {
+                Packet::Publish(publish) => {
+                    publish.dup = true;
+                    payloads.push(String::from_utf8_lossy(&publish.message.payload).into_owned());
+                }
+                Packet::PubRel(_) => {}
+                _ => continue,
+            }
+            self.0.lock().awaited.insert(packet_id, (packet.clone(), ack));
+            self.send(packet);
+        }
+        payloads
+    }
+
+    pub(crate) fn awaits_response(&self) -> bool {
+        !self.0.lock().awaited.is_empty()
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.0.lock().epoch.expect("the connection has no claim")
     }
 
     fn send(&self, packet: Packet) {

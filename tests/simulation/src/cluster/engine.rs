@@ -244,7 +244,10 @@ impl Engine {
             () = self.closing.wait() => return Event::Close(CloseReason::NodeLost),
         };
         match result {
-            Ok(claim) => Event::Admitted { session_present: self.claim.insert(claim).session_present() },
+            Ok(claim) => {
+                self.socket.0.lock().epoch = Some(claim.connection().epoch());
+                Event::Admitted { session_present: self.claim.insert(claim).session_present() }
+            }
             Err(refusal) => Event::Refused(refusal),
         }
     }

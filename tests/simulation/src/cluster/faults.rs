@@ -23,19 +23,19 @@ const SYNC_US_MAX: u64 = 1_500_000;
 type Repair = Box<dyn FnOnce(&mut World)>;
 
 /// Makes faults, and ends them.
-pub(super) struct Faults {
+pub(crate) struct Faults {
     chance: Chance,
     next_at: Ms,
     repairs: Vec<(Ms, Repair)>,
 }
 
 impl Faults {
-    pub(super) fn new(world: &World) -> Self {
+    pub(crate) fn new(world: &World) -> Self {
         Faults { chance: world.chance(), next_at: world.elapsed(), repairs: Vec::new() }
     }
 
     /// Does what is due, and describes a fault that begins.
-    pub(super) fn step(&mut self, world: &mut World, plan: &Plan) -> Option<String> {
+    pub(crate) fn step(&mut self, world: &mut World, plan: &Plan) -> Option<String> {
         let now = world.elapsed();
         self.repairs.extract_if(.., |(at, _)| *at <= now).for_each(|(_, repair)| repair(world));
         if now < self.next_at {
@@ -52,7 +52,7 @@ impl Faults {
     }
 
     /// Ends every fault.
-    pub(super) fn mend(self, world: &mut World) {
+    pub(crate) fn mend(self, world: &mut World) {
         self.repairs.into_iter().for_each(|(_, repair)| repair(world));
         world.weather(Weather::FAIR);
     }

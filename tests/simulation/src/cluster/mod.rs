@@ -4,7 +4,7 @@ pub(crate) mod campaign;
 pub(crate) mod client;
 mod devices;
 pub(crate) mod engine;
-mod faults;
+pub(crate) mod faults;
 mod peers;
 pub(crate) mod plan;
 pub(crate) mod program;

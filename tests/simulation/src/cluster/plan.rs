@@ -93,6 +93,8 @@ pub struct Plan {
     pub offline_record_keep_ms: Ms,
     /// Whether the cluster has inbox groups.
     pub inboxes: bool,
+    /// In a fleet, the probability that a process starts without filtered feeds, and likewise without pattern routes.
+    pub switched_off_percent: u64,
 }
 
 /// Two clocks may differ by ten in a thousand; each is within half of that of ideal time.
@@ -146,6 +148,25 @@ impl Plan {
             offline_record_keep_ms: chance.between(500, 60_000),
             changed_lease_ms: chance.per_mille(400).then(|| chance.one_of(&[1000, 2500, 4000, 6000])),
             inboxes: seed % 3 == 2,
+            switched_off_percent: 0,
+        }
+    }
+
+    /// Returns a seed's plan for [`crate::run_fleet`]. Its feeds evict nothing, so no event may be missing.
+    #[must_use]
+    pub fn for_fleet(seed: u64) -> Self {
+        let mut chance = Chance::new(seed, &[9]);
+        Plan {
+            nodes: chance.between(4, 6),
+            partitions: chance.one_of(&[1, 1, 2]),
+            replicas: 3,
+            stay_ms_max: chance.between(500, 3000),
+            faults_ms: chance.between(5000, 12_000),
+            fault_every_ms_max: chance.between(2000, 8000),
+            feed_entries_max: GroupsConfig::default().feed_entries_max,
+            inboxes: true,
+            switched_off_percent: chance.one_of(&[0, 0, 0, 25]),
+            ..Plan::new(seed)
         }
     }
 

@@ -46,7 +46,7 @@ const SETTLED_WITHIN_MS: Ms = 20_000;
 /// How long messages pile up before replicas move.
 const PILE_UP_MS: Ms = 6000;
 /// How often conditions and groups are looked at.
-const LOOK_MS: Ms = 25;
+pub(crate) const LOOK_MS: Ms = 25;
 /// Queries a second of each asker.
 const QUERIES_PER_SECOND: u64 = 15;
 /// Lines of the trace in the report of a failure.
@@ -365,7 +365,7 @@ fn served(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(("majority_serves", otherwise())) }
 }
 
-fn is_ready(node: &Node) -> Verdict {
+pub(crate) fn is_ready(node: &Node) -> Verdict {
     let reasons = node.member().map(|member| node.at_its_time(|| member.readiness_alarms()));
     served(reasons == Some(Vec::new()), || format!("node {} is not ready: {reasons:?}", node.id))
 }

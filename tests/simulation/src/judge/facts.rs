@@ -256,7 +256,7 @@ impl Facts {
 }
 
 /// How much was judged.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Figures {
     /// Queries that were answered.
     pub answers: u64,
@@ -268,7 +268,7 @@ pub struct Figures {
     pub lost_with_node: u64,
     /// Wills fired.
     pub wills: u64,
-    /// Messages acknowledged for persistent sessions.
+    /// Messages acknowledged for persistent sessions; in a fleet, all deliveries.
     pub messages: u64,
 }
 

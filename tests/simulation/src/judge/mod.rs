@@ -25,7 +25,7 @@ use rollcall_types::{ClientId, GroupId, LogIndex, NodeId, PartitionId};
 pub(crate) struct Judge {
     journal: Journal,
     facts: Facts,
-    events: events_follow_the_log::Readers,
+    pub(crate) events: events_follow_the_log::Readers,
     wills: will_fires_once::Wills,
     connects: claims_apply_once::Connects,
     reads: reads_are_linearizable::Reads,

@@ -29,7 +29,7 @@ const SILENCE_MS: u64 = 100;
 /// How often Raft's invariants are checked.
 const RAFT_CHECK_INTERVAL_MS: u64 = 25;
 /// A node announces a pattern once it has this many subscriptions of it.
-const FOLDING_CLIENTS: usize = 17;
+pub(crate) const FOLDING_CLIENTS: usize = 17;
 
 /// Complete members on a simulated network. Nodes are numbered from 1.
 pub struct Cluster {

@@ -7,6 +7,7 @@ pub use crate::{
     world::rules::{Calls, Rule},
 };
 pub use cluster::Cluster;
+pub(crate) use cluster::FOLDING_CLIENTS;
 use rollcall_broker::BrokerConfig;
 use rollcall_contracts::mutants::{Mutant, SIMULATED};
 use rollcall_raft::GroupsConfig;

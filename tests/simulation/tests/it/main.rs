@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod broken_rules;
+mod fleet_mutants;
 mod messages;
 mod raft;
 mod seeds;

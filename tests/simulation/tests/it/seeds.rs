@@ -1,22 +1,38 @@
 //! A short campaign. `cargo xtask simulate` runs more.
 
-use rollcall_test_simulation::{Plan, Weather, campaign, rolling_restart, run, scale_in, upgrade};
+use rollcall_test_simulation::{
+    Plan, Summary, Weather, campaign, libfaketime, rolling_restart, run_seed, scale_in, upgrade,
+};
 
 /// Seeds of the short campaign.
 const SEEDS: u64 = 24;
 /// CI runs only this many of them.
 const CI_SEEDS: u64 = 8;
 
+fn simulate(seed: u64, fleet: bool) -> (String, Summary) {
+    run_seed(env!("CARGO_BIN_EXE_simulate").as_ref(), seed, fleet)
+}
+
+fn assert_replays(seed: u64, fleet: bool, trace: &str) {
+    if libfaketime().is_none() {
+        assert!(std::env::var_os("ROLLCALL_SCENARIOS_ALL").is_none(), "libfaketime is not installed");
+        println!("LEFT OUT: an exact replay needs libfaketime");
+        return;
+    }
+    let (replay, _) = simulate(seed, fleet);
+    assert_eq!(trace.lines().zip(replay.lines()).find(|(first, second)| first != second), None);
+}
+
 #[test]
 fn the_first_seeds_violate_no_invariant() {
-    let summary = campaign(0, CI_SEEDS);
+    let summary = campaign(0, CI_SEEDS, |seed| simulate(seed, false).1);
     assert!(summary.failures.is_empty(), "{}\n{}", summary.failures.join("\n\n"), summary.report());
     assert!(summary.figures.answers > 100 * CI_SEEDS, "{}", summary.report());
 }
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    let summary = campaign(0, SEEDS);
+    let summary = campaign(0, SEEDS, |seed| simulate(seed, false).1);
     assert!(summary.failures.is_empty(), "{}\n{}", summary.failures.join("\n\n"), summary.report());
     assert_eq!(summary.seeds, SEEDS);
     // A campaign in which nothing happens proves nothing.
@@ -28,9 +44,17 @@ fn no_seed_breaks_a_promise() {
 
 #[test]
 fn a_seed_can_be_replayed() {
-    // Not every time: tokio wakes those who wait for one `watch` in an order of its own.
-    let trace = |seed| run(Plan::new(seed), None).trace;
-    assert!((1..=5).any(|seed| trace(seed) == trace(seed)));
+    assert_replays(1, false, &simulate(1, false).0);
+}
+
+#[test]
+fn a_fleet_seed_passes_and_can_be_replayed() {
+    let (trace, summary) = simulate(0, true);
+    assert!(summary.failures.is_empty(), "{trace}");
+    for delivery in ["receives m", "receives will", "receives event"] {
+        assert!(trace.contains(delivery), "no client {delivery}:\n{trace}");
+    }
+    assert_replays(0, true, &trace);
 }
 
 #[test]

@@ -31,6 +31,12 @@ impl Readers {
         events.extend(change.events.iter().map(|event| (event.position, Arc::clone(event))));
     }
 
+    /// Returns the committed entries after a position.
+    pub(crate) fn after(&self, partition: PartitionId, position: FeedPosition) -> impl Iterator<Item = &FeedEntry> {
+        let range = (Bound::Excluded(position), Bound::Unbounded);
+        self.events.get(&partition).into_iter().flat_map(move |events| events.range(range)).map(|(_, entry)| &**entry)
+    }
+
     /// A reader begins here, or begins anew after a gap that it was told of.
     pub(crate) fn started(&mut self, me: NodeId, partition: PartitionId, at: FeedPosition) {
         self.cursors.insert((me, partition), at);

@@ -1,0 +1,236 @@
+//! A client that connects to random nodes, subscribes, publishes, and ends its connections in every way.
+
+use crate::{
+    cluster::client::{Ack, Client, ClientSession, Connect},
+    fleet::{
+        Context, DEVICES,
+        ledger::{Origin, name_of},
+    },
+    judge::invariants::Verdict,
+};
+use parking_lot::Mutex;
+use rollcall_types::QoS;
+use std::sync::Arc;
+
+const ANY_QOS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
+/// The maximum number of messages that a client publishes at once.
+const BURST_MAX: u64 = 3;
+/// The delay after a node has closed or rejected a connection.
+const RECONNECT_DELAY_MS: u64 = 100;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sessions {
+    Clean,
+    Persistent,
+    /// The client sometimes replaces its session with one of either kind.
+    Mixed,
+}
+
+pub(super) struct Role {
+    pub(super) client_id: String,
+    pub(super) filter: String,
+    pub(super) sessions: Sessions,
+    /// The topic of the will, and of the first message of each connection.
+    pub(super) status_topic: Option<String>,
+    pub(super) bursts_per_second: u64,
+    pub(super) stay_ms_max: u64,
+}
+
+pub(super) struct Actor {
+    role: Role,
+    /// The session's index in the ledger.
+    session: Option<usize>,
+    state: Arc<Mutex<ClientSession>>,
+    is_persistent: bool,
+    qos: QoS,
+    connection: Option<Client>,
+    /// The last accepted connection, whose unacknowledged messages a resumed session sends again.
+    previous: Option<Client>,
+    is_accepted: bool,
+    suback: Option<Ack>,
+    /// When the client next connects or disconnects.
+    due_at_ms: u64,
+}
+
+impl Actor {
+    pub(super) fn new(role: Role) -> Self {
+        let (session, state, connection, previous, suback) = Default::default();
+        let qos = QoS::AtLeastOnce;
+        Actor {
+            role,
+            session,
+            state,
+            is_persistent: false,
+            qos,
+            connection,
+            previous,
+            is_accepted: false,
+            suback,
+            due_at_ms: 0,
+        }
+    }
+
+    /// Fails unless the client is connected and all its requests have a response.
+    pub(super) fn check_served(&self) -> Verdict {
+        match &self.connection {
+            Some(client) if self.is_accepted && !client.awaits_response() => Ok(()),
+            _ => Err(("majority_serves", format!("{} waits for a response", self.role.client_id))),
+        }
+    }
+
+    pub(super) fn step(&mut self, context: &mut Context) -> Verdict {
+        let is_due = context.world.elapsed() >= self.due_at_ms;
+        let Some(client) = self.connection.clone() else {
+            if is_due {
+                self.connect(context);
+            }
+            return Ok(());
+        };
+        if !self.is_accepted && client.has_connack() {
+            return self.handle_connack(&client, context);
+        }
+        let session = self.session.filter(|_| self.is_accepted);
+        if let Some(session) = session {
+            self.read(&client, session, context)?;
+        }
+        if client.is_closed() {
+            self.note(context, "is closed");
+            self.drop_connection(context, RECONNECT_DELAY_MS);
+        } else if let Some(session) = session.filter(|_| !context.is_quiet) {
+            if context.chance.per_mille(self.role.bursts_per_second) {
+                self.publish_burst(&client, context);
+            }
+            if is_due {
+                self.leave(&client, session, context);
+            }
+        }
+        Ok(())
+    }
+
+    fn connect(&mut self, context: &mut Context) {
+        let (id, sessions, chance) = (&self.role.client_id, self.role.sessions, &mut context.chance);
+        if self.session.is_none() {
+            self.is_persistent =
+                sessions == Sessions::Persistent || (sessions == Sessions::Mixed && chance.percent(50));
+            self.qos = chance.one_of(&ANY_QOS[usize::from(self.is_persistent)..]);
+        }
+        let mut connect = if self.is_persistent { Connect::persistent(id) } else { Connect::clean(id) };
+        connect.0.clean_start = self.session.is_none() && sessions != Sessions::Persistent;
+        let (node, will, will_qos) =
+            (chance.between(1, context.plan.nodes), format!("will{}", context.sockets), chance.one_of(&ANY_QOS));
+        let mut line = format!("connects to node {node}, persistent: {}", self.is_persistent);
+        if let Some(topic) = &self.role.status_topic {
+            connect = connect.will(topic, &will, will_qos);
+            line = format!("{line}, {will} at {will_qos:?}");
+        }
+        self.note(context, &line);
+        self.connection = Some(context.connect(node, connect, self.state.clone()));
+    }
+
+    fn handle_connack(&mut self, client: &Client, context: &mut Context) -> Verdict {
+        self.note(
+            context,
+            &format!("has CONNACK, epoch {}, session present: {}", client.epoch(), client.session_present()),
+        );
+        self.is_accepted = true;
+        let stay_ms_max = self.role.stay_ms_max / context.chance.one_of(&[1, 1, 1, 100]);
+        self.due_at_ms = context.world.elapsed() + context.chance.between(0, stay_ms_max);
+        if self.session.is_some() && !client.session_present() {
+            // A clean start that timed out may still be committed, and then ends a later session.
+            if self.role.sessions == Sessions::Persistent {
+                return Err(("acknowledged_message_is_kept", format!("{} has lost its session", self.role.client_id)));
+            }
+            self.end_session(context);
+        }
+        if let Some(previous) = self.previous.replace(client.clone()) {
+            for payload in client.resend_from(&previous) {
+                self.note(context, &format!("resends {payload}"));
+                context.ledger.record_resent(&payload);
+            }
+        }
+        let Role { client_id, filter, status_topic, .. } = &self.role;
+        let begin = || context.ledger.begin_session(client_id, filter, self.qos, self.is_persistent);
+        let session = *self.session.get_or_insert_with(begin);
+        // A SUBSCRIBE delays the packets behind it and a publish may wait for a will, so both orders matter.
+        let publishes_first = context.chance.percent(50);
+        let qos = context.chance.one_of(&ANY_QOS);
+        if let Some(topic) = status_topic.as_ref().filter(|_| publishes_first) {
+            self.publish(client, topic, qos, context);
+        }
+        self.suback = (!context.ledger.is_subscribed(session)).then(|| client.subscribe(filter, self.qos));
+        if let Some(topic) = status_topic.as_ref().filter(|_| !publishes_first) {
+            self.publish(client, topic, qos, context);
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, client: &Client, session: usize, context: &mut Context) -> Verdict {
+        if let Some(suback) = self.suback.take_if(|suback| suback.code().is_some()) {
+            self.note(context, &format!("has SUBACK {:?} for {}", suback.code(), self.role.filter));
+            context.ledger.set_subscribed(session, suback.is_acked());
+        }
+        for message in client.take_received() {
+            let Some(name) = name_of(&message) else { continue };
+            self.note(context, &format!("receives {name}"));
+            context.ledger.receive(session, &name, &message)?;
+        }
+        Ok(())
+    }
+
+    fn publish_burst(&self, client: &Client, context: &mut Context) {
+        // Devices with low numbers receive more, so that some locations are cached and others are looked up.
+        let device = context.chance.below(DEVICES).min(context.chance.below(DEVICES));
+        let (topic, qos) = (format!("devices/d{device}/commands"), context.chance.one_of(&ANY_QOS));
+        for _ in 0..context.chance.between(1, BURST_MAX) {
+            self.publish(client, &topic, qos, context);
+        }
+    }
+
+    fn publish(&self, client: &Client, topic: &str, qos: QoS, context: &mut Context) {
+        let (payload, origin) =
+            (context.ledger.next_payload(), Origin::Connection(self.role.client_id.clone(), client.epoch()));
+        self.note(context, &format!("publishes {payload} to {topic} at {qos:?}"));
+        let ack = client.publish(topic, &payload, qos);
+        context.ledger.record(payload, origin, topic, qos, Some(ack));
+    }
+
+    /// A client keeps its session while it is owed a message, so that a loss is still visible at the end of the run.
+    fn leave(&mut self, client: &Client, session: usize, context: &mut Context) {
+        let is_complete = context.ledger.check_complete(session).is_ok();
+        if !is_complete && !self.is_persistent {
+            return;
+        }
+        if is_complete && self.role.sessions == Sessions::Mixed && context.chance.percent(50) {
+            self.end_session(context);
+        }
+        client.stop_reading();
+        match context.chance.below(4) {
+            0 => client.disconnect(),
+            1 => client.abort(),
+            // The next connection is a takeover.
+            _ => {}
+        }
+        self.note(context, "leaves");
+        let offline_ms_max = context.chance.one_of(&[0, 20, context.plan.idle_ms_max]);
+        let offline_ms = context.chance.between(0, offline_ms_max);
+        self.drop_connection(context, offline_ms);
+    }
+
+    fn drop_connection(&mut self, context: &mut Context, offline_ms: u64) {
+        (self.connection, self.is_accepted, self.due_at_ms) = (None, false, context.world.elapsed() + offline_ms);
+        if !self.is_persistent {
+            self.end_session(context);
+        }
+    }
+
+    fn end_session(&mut self, context: &mut Context) {
+        self.previous = None;
+        if let Some(session) = self.session.take() {
+            context.ledger.set_subscribed(session, false);
+        }
+    }
+
+    fn note(&self, context: &mut Context, line: &str) {
+        context.note(&format!("{} {line}", self.role.client_id));
+    }
+}
