@@ -71,6 +71,8 @@ pub enum Mutant {
     SnapshotWithoutPatterns,
     /// A SUBACK waits only for the owner of the claim that its connection replaced, not for earlier owners.
     OnlyLastOwnerConfirms,
+    /// An inbox group records its routes as known to all nodes without waiting for them.
+    InboxRoutesConfirmedEarly,
     /// A node that lost its lease never registers a new incarnation.
     NeverRegistersAgain,
     /// The log is never synced to disk.

@@ -4,8 +4,8 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 
 use rollcall_types::{
-    ClientId, ClusterTime, Epoch, FeedPosition, InboxGroup, Incarnation, Message, NodeId, OperationNumber, Owner,
-    PartitionId, QoS, QueuePolicy, join_condition, split_condition,
+    ClientId, ClusterTime, Epoch, FeedPosition, InboxGroup, Incarnation, LogIndex, Message, NodeId, OperationNumber,
+    Owner, PartitionId, QoS, QueuePolicy, join_condition, split_condition,
 };
 use serde::{Deserialize, Serialize};
 
@@ -322,6 +322,12 @@ pub enum InboxMaintenance {
         revision: u64,
         limits: Arc<UserLimits>,
     },
+    /// Sets whether the group announces one pattern instead of the filters that contain their client's id. It applies
+    /// to existing subscriptions too. [`Self::SetQueueQos0`] switches it off and keeps it off, because that needs a
+    /// route change for each detach. Added in storage format 8.
+    SetPatternRoutes(bool),
+    /// Records that all nodes have applied the route changes up to this index. Added in storage format 8.
+    RoutesConfirmed(LogIndex),
 }
 
 /// The filters of the subscriptions to suspend and to resume. Unknown filters are ignored.

@@ -45,7 +45,13 @@ impl Step {
             Step::Maintenance(InboxMaintenance::Restore(part)) => part.has_suspensions(),
             Step::Maintenance(InboxMaintenance::Spool(change)) => change.needs_format_8(),
             Step::Maintenance(step) => {
-                matches!(step, InboxMaintenance::ChangeSuspensions(..) | InboxMaintenance::SetUserLimits { .. })
+                matches!(
+                    step,
+                    InboxMaintenance::ChangeSuspensions(..)
+                        | InboxMaintenance::SetUserLimits { .. }
+                        | InboxMaintenance::SetPatternRoutes(_)
+                        | InboxMaintenance::RoutesConfirmed(_)
+                )
             }
         }
     }

@@ -34,7 +34,7 @@ pub enum Outcome {
     /// The outcome of an attach, or of the last part of an import.
     Attached(Box<AttachResult>),
     /// The subscriptions were stored. A node routes messages to them once it has applied the group's route changes up
-    /// to this log index.
+    /// to this log index, which is 0 if all nodes are known to have the routes.
     Subscribed(LogIndex),
     /// The reports of delivered messages were applied, except those from the listed outdated attachments.
     Reported(Vec<Attachment>),

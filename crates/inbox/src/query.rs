@@ -88,10 +88,20 @@ pub struct ChangedAttachments {
     pub attachments: Option<Vec<Attachment>>,
 }
 
+/// How a group announces its active QoS 1 and 2 subscriptions, including those of offline clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SubscriptionRouting {
+    /// The number of subscriptions that a pattern route stands for.
+    pub folded: u64,
+    /// The number of subscriptions whose own filter is sent to all nodes.
+    pub broadcast: u64,
+}
+
 /// A filter whose subscriptions in the group queue messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The filter or share key, joined with its condition by [`rollcall_types::join_condition`].
+    /// The filter or share key, joined with its condition by [`rollcall_types::join_condition`], or the route key of a
+    /// [`rollcall_types::IdPattern`].
     pub filter: String,
     /// The route's subscriber count: 0 if the route was removed, and always 1 for a non-shared filter. For a shared
     /// filter, it is the number of connected members, or of all members if none is connected.

@@ -21,9 +21,16 @@ impl InboxState {
             behind.filter(|(_, users)| users.has_route(qos_0)).map(|(filter, users)| users.route(filter, qos_0));
         let mut routes: Vec<_> =
             routed.take(max).chain(self.filters.conditional.routes_after(after).take(max)).collect();
+        routes.extend(self.filters.patterns.routes_after(after));
         routes.sort_by(|one, other| one.filter.cmp(&other.filter));
         routes.truncate(max);
         routes
+    }
+
+    /// Returns the index of the last entry that changed a route.
+    #[must_use]
+    pub fn routes_changed_at(&self) -> LogIndex {
+        self.stored.routes_changed_at
     }
 
     /// Returns the route changes after an entry, or `None` if they are no longer retained. The limit is approximate,
@@ -74,6 +81,9 @@ impl InboxState {
     pub(crate) fn record_route_changes(&mut self) {
         for route in std::mem::take(&mut self.filters.changes) {
             self.stored.routes_changed_at = self.stored.index;
+            if let Some(announcements) = &mut self.stored.announcements {
+                announcements.record(&route, self.stored.index);
+            }
             if route.count == 0 {
                 self.stored.round_robin_cursors.remove(split_condition(&route.filter).0);
             }

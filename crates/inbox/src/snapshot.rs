@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, InboxLimits};
 use crate::outcome::Outcome;
+use crate::parts::announcements::Announcements;
 use crate::parts::backlog::Backlog;
 use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
@@ -81,6 +82,9 @@ pub struct Snapshot {
     /// The limits per user with their revision; `None` while the group still behaves as in storage format 7.
     #[serde(skip)]
     pub(crate) user_limits: Option<(u64, Arc<UserLimits>)>,
+    /// `Some` while pattern routes are on.
+    #[serde(skip)]
+    pub(crate) announcements: Option<Announcements>,
 }
 
 /// The data that storage format 7 and later formats add to a [`Snapshot`].
@@ -104,6 +108,7 @@ enum Section {
     Sources(BTreeMap<Arc<str>, SourceState>),
     RuleHistory(RuleHistory),
     Placements(BTreeMap<Arc<str>, Placement>),
+    Announcements(Announcements),
 }
 
 impl Sections {
@@ -122,6 +127,7 @@ impl Sections {
                     | Section::Pinned(_)
                     | Section::RuleHistory(_)
                     | Section::Placements(_)
+                    | Section::Announcements(_)
             ),
         })
     }
@@ -168,6 +174,7 @@ impl Snapshot {
         if !self.spools.placements.is_empty() {
             sections.push(Section::Placements(self.spools.placements.clone()));
         }
+        sections.extend(self.announcements.clone().map(Section::Announcements));
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -192,6 +199,7 @@ impl Snapshot {
                 Section::Pinned(pinned) => self.spools.pinned = pinned,
                 Section::RuleHistory(history) => self.spools.rule_history = history,
                 Section::Placements(placements) => self.spools.placements = placements,
+                Section::Announcements(announcements) => self.announcements = Some(announcements),
             }
         }
         self

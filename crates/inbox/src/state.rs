@@ -65,6 +65,7 @@ impl InboxState {
         let mut state = InboxState { loaded_at: stored.index, stored, filters, ..InboxState::default() };
         state.route_window = ChangeWindow::beginning_after(state.stored.routes_changed_at);
         state.stored.inboxes.all().for_each(|slot| state.index_inbox(slot));
+        state.index_patterns(false);
         let relayed = state.stored.relays.values().flat_map(|relay| relay.iter_from(0)).map(|(one, _)| one);
         let orphans = state.stored.parked.values().chain([&state.stored.orphans]).flat_map(|all| all.iter_from(0));
         relayed.chain(orphans.map(|(one, ())| one)).for_each(|delivery| state.needed.add_reference(delivery));
@@ -80,7 +81,7 @@ impl InboxState {
         let away_from = inbox.last_node_if_offline();
         for subscribed in &mut inbox.subscriptions {
             self.filters.intern(&mut subscribed.joined);
-            self.filters.replace(slot, None, Some((subscribed, away_from)));
+            self.filters.replace(slot, &inbox.client_id, None, Some((subscribed, away_from)));
             self.superseded_count += subscribed.superseded_count();
         }
         self.filters.changes.clear();
@@ -186,6 +187,8 @@ impl InboxState {
             InboxMaintenance::SetUserLimits { revision, limits } => self.set_user_limits(*revision, limits),
             InboxMaintenance::SetPolicy(policy) => self.set_policy(*policy),
             InboxMaintenance::SetQueueQos0(is_on) => self.set_queue_qos_0(*is_on),
+            InboxMaintenance::SetPatternRoutes(is_on) => self.set_pattern_routes(*is_on),
+            InboxMaintenance::RoutesConfirmed(through) => self.confirm_routes(*through),
             InboxMaintenance::Transfer(transfer) => self.transfer(transfer),
             InboxMaintenance::Unpark(filter, below) => self.unpark(filter, *below),
             InboxMaintenance::DropsReported(client_ids) => self.mark_drops_reported(client_ids),

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rollcall_filters::SubscriptionTable;
-use rollcall_types::{ConditionId, LogIndex, NodeId, QoS, join_condition, split_shared};
+use rollcall_types::{ClientId, ConditionId, LogIndex, NodeId, QoS, join_condition, split_shared};
 
 use super::conditions::{AcceptedConditions, ConditionIndex};
 use super::delivery::Labels;
 use super::inbox::Slot;
+use super::patterns::{PatternIndex, pattern_route};
 use super::subscribed::StoredSubscription;
 use crate::query::Route;
 
@@ -20,6 +21,9 @@ pub(crate) struct FilterIndex {
     /// Maps a topic to the keys of the matching shared subscriptions.
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
     pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
+    pub(crate) patterns: PatternIndex,
+    /// The number of QoS 1 and 2 subscriptions that are not suspended.
+    pub(crate) routed_subscriptions: u64,
     pub(crate) offline_subscriptions: u64,
     /// The number of suspended QoS 1 and 2 members of each shared subscription.
     pub(crate) suspended_members: BTreeMap<Arc<str>, u32>,
@@ -47,6 +51,8 @@ pub(crate) struct Subscribers {
     /// Non-shared subscriptions with a condition are not counted, because they have routes of their own.
     routed: u32,
     routed_connected: u32,
+    /// The number of routed subscribers that a pattern route stands for.
+    folded: u32,
     /// The number of offline subscribers, grouped by the node of their last connection and sorted by node.
     pub(crate) offline: Vec<(NodeId, u32)>,
     pub(crate) members: Option<Box<Members>>,
@@ -80,6 +86,7 @@ impl FilterIndex {
     pub(crate) fn replace(
         &mut self,
         slot: Slot,
+        client_id: &ClientId,
         old: Option<IndexedSubscription<'_>>,
         new: Option<IndexedSubscription<'_>>,
     ) {
@@ -106,9 +113,18 @@ impl FilterIndex {
             let Some((subscribed, away_from)) = listed else { continue };
             let is_routed = subscribed.qos != QoS::AtMostOnce && (shared.is_some() || subscribed.condition().is_none());
             users.adjust_counts(is_routed, away_from, step);
+            if subscribed.qos != QoS::AtMostOnce {
+                self.routed_subscriptions = self.routed_subscriptions.saturating_add_signed(step.into());
+            }
             if away_from.is_some() {
                 self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
             }
+        }
+        let may_fold = |listed: Option<IndexedSubscription<'_>>| listed.is_some_and(|(one, _)| one.may_fold());
+        let step = i32::from(may_fold(new)) - i32::from(may_fold(old));
+        let pattern = if step == 0 { None } else { self.patterns.pattern_of(client_id, filter) };
+        if pattern.as_ref().is_some_and(|pattern| self.patterns.count(pattern, filter, step)) {
+            users.folded = users.folded.saturating_add_signed(step);
         }
         if let Some(members) = &mut users.members {
             members.connected.remove(&slot);
@@ -143,6 +159,40 @@ impl FilterIndex {
             self.subscribers.remove(filter);
             self.shared.remove_all(filter);
         }
+        if let Some(pattern) = pattern {
+            self.update_pattern_route(&pattern);
+        }
+    }
+
+    /// Announces or withdraws a pattern after its number of subscriptions has changed.
+    pub(crate) fn update_pattern_route(&mut self, pattern: &Arc<str>) {
+        if self.patterns.withdraw_if_unused(pattern) {
+            self.changes.push(pattern_route(pattern, 0));
+        } else if let Some(filters) = self.patterns.announce_if_due(pattern) {
+            self.changes.push(pattern_route(pattern, 1));
+            for filter in filters {
+                let removal = self.fold(&filter);
+                self.changes.extend(removal);
+            }
+        }
+    }
+
+    /// Counts one subscriber of the filter as folded. Returns the removal of its route if no other one needs it.
+    pub(crate) fn fold(&mut self, filter: &str) -> Option<Route> {
+        let users = self.subscribers.get_mut(filter)?;
+        users.folded += 1;
+        (!users.has_route(self.routes_qos_0)).then(|| users.route(filter, self.routes_qos_0))
+    }
+
+    /// Announces the filters of all folded subscriptions, and then withdraws the patterns.
+    pub(crate) fn unfold_all(&mut self) {
+        for (filter, users) in &mut self.subscribers {
+            if std::mem::take(&mut users.folded) > 0 {
+                self.changes.push(users.route(filter, self.routes_qos_0));
+            }
+        }
+        let patterns = std::mem::take(&mut self.patterns);
+        self.changes.extend(patterns.routes_after("").map(|route| Route { count: 0, ..route }));
     }
 
     /// Returns true for a suspended subscription, which is only counted: it has no route and matches nothing.
@@ -222,7 +272,7 @@ impl Subscribers {
     fn route_state(&self, routes_qos_0: bool) -> (u32, bool) {
         match (&self.members, self.routed_connected) {
             (None, _) if routes_qos_0 && !self.offline.is_empty() => (1, true),
-            (None, _) => (self.routed.min(1), false),
+            (None, _) => (u32::from(self.routed > self.folded), false),
             (Some(_), 0) => (self.routed, self.is_routed()),
             (Some(_), connected) => (connected, false),
         }

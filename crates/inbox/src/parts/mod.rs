@@ -1,6 +1,7 @@
 //! The data structures that make up an inbox group's state. None of them depends on `InboxState`.
 
 pub(crate) mod accepted;
+pub(crate) mod announcements;
 pub(crate) mod backlog;
 pub(crate) mod bits;
 mod chunked;
@@ -14,6 +15,7 @@ pub(crate) mod inbox;
 pub(crate) mod login;
 pub(crate) mod needed;
 pub(crate) mod packed;
+pub(crate) mod patterns;
 pub(crate) mod queue;
 pub(crate) mod recent;
 pub(crate) mod sorted;

@@ -65,6 +65,11 @@ impl StoredSubscription {
         split_shared(&self.joined).is_some()
     }
 
+    /// Returns true if a pattern route can stand for this subscription, provided that its filter has a pattern.
+    pub(crate) fn may_fold(&self) -> bool {
+        self.qos != QoS::AtMostOnce && !self.is_suspended && !self.is_shared() && self.condition().is_none()
+    }
+
     pub(crate) fn condition(&self) -> Option<&str> {
         Some(split_condition(split_condition(&self.joined).1?).0)
     }

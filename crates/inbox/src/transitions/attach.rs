@@ -41,7 +41,12 @@ impl InboxState {
             self.changed_attachments.entry(inbox.node).or_default().push(self.stored.index, former.attachment);
         } else {
             for subscribed in &inbox.subscriptions {
-                self.filters.replace(slot, Some((subscribed, Some(inbox.node))), Some((subscribed, None)));
+                self.filters.replace(
+                    slot,
+                    &inbox.client_id,
+                    Some((subscribed, Some(inbox.node))),
+                    Some((subscribed, None)),
+                );
             }
         }
         inbox.sent_below = inbox.sent_upper_bound(self.stored.policy.is_some());
@@ -129,7 +134,12 @@ impl InboxState {
         inbox.sent_below = inbox.sent_below.max(sent.min(inbox.queue.next()));
         inbox.ends_at = self.stored.time.plus_ms(u64::from(inbox.expiry_s) * 1000);
         for subscribed in &inbox.subscriptions {
-            self.filters.replace(slot, Some((subscribed, None)), Some((subscribed, Some(inbox.node))));
+            self.filters.replace(
+                slot,
+                &inbox.client_id,
+                Some((subscribed, None)),
+                Some((subscribed, Some(inbox.node))),
+            );
         }
         if inbox.expiry_s == 0 {
             return self.remove_inbox(slot);
@@ -167,7 +177,7 @@ impl InboxState {
             self.changed_attachments.entry(inbox.node).or_default().push(self.stored.index, connection.attachment);
         }
         for subscribed in &inbox.subscriptions {
-            self.filters.replace(slot, Some((subscribed, inbox.last_node_if_offline())), None);
+            self.filters.replace(slot, &inbox.client_id, Some((subscribed, inbox.last_node_if_offline())), None);
             self.superseded_count -= subscribed.superseded_count();
         }
         let sent = inbox.sent_upper_bound(self.stored.policy.is_some());

@@ -8,6 +8,7 @@ mod import;
 mod ingest;
 mod offline;
 mod overflow;
+mod patterns;
 mod progress;
 mod publish;
 mod qos_0;

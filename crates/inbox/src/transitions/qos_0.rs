@@ -14,6 +14,7 @@ impl InboxState {
 
     pub(crate) fn set_queue_qos_0(&mut self, is_on: bool) {
         if is_on != self.queues_qos_0() {
+            self.set_pattern_routes(false);
             self.stored.detached_at = is_on.then(Default::default);
             self.filters.set_routes_qos_0(is_on);
         }

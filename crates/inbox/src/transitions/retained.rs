@@ -53,7 +53,8 @@ impl InboxState {
             }
             copied += 1;
         }
-        let subscribed = &mut self.stored.inboxes.get_mut(slot)?.subscriptions[at];
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        let subscribed = &mut inbox.subscriptions[at];
         let bookmark = &mut subscribed.retained_copy.as_mut()?.offset;
         let after = messages[..copied].last().map(|last| last.topic.clone());
         if after.is_some() || partition > bookmark.partition {
@@ -62,7 +63,7 @@ impl InboxState {
         if is_last && copied == messages.len() {
             self.superseded_count -= subscribed.superseded_count();
             subscribed.retained_copy = None;
-            self.filters.replace(slot, Some((subscribed, None)), Some((subscribed, None)));
+            self.filters.replace(slot, &inbox.client_id, Some((subscribed, None)), Some((subscribed, None)));
         }
         Some(Outcome::Copied(copied as u32))
     }

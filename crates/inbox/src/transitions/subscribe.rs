@@ -12,6 +12,7 @@ impl InboxState {
     pub(crate) fn subscribe(&mut self, slot: Slot, subscriptions: &[Subscription]) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get_mut(slot)?;
         let away_from = inbox.last_node_if_offline();
+        let earlier_changes = self.filters.changes.len();
         for mut new in subscriptions.iter().map(StoredSubscription::new) {
             self.filters.intern(&mut new.joined);
             match inbox.position_of(new.filter()) {
@@ -25,24 +26,25 @@ impl InboxState {
                         if is_routed { self.stored.routes_changed_at } else { self.stored.index },
                     );
                     if new.key() == old.key() {
-                        self.filters.replace(slot, Some((old, away_from)), Some((&new, away_from)));
+                        self.filters.replace(slot, &inbox.client_id, Some((old, away_from)), Some((&new, away_from)));
                     } else {
                         // Another condition makes it another shared subscription.
-                        self.filters.replace(slot, None, Some((&new, away_from)));
-                        self.filters.replace(slot, Some((old, away_from)), None);
+                        self.filters.replace(slot, &inbox.client_id, None, Some((&new, away_from)));
+                        self.filters.replace(slot, &inbox.client_id, Some((old, away_from)), None);
                     }
                     *old = new;
                 }
                 Err(at) => {
-                    self.filters.replace(slot, None, Some((&new, away_from)));
+                    self.filters.replace(slot, &inbox.client_id, None, Some((&new, away_from)));
                     inbox.insert_subscription(at, new);
                 }
             }
         }
-        // Return the index of the last route change. If the routes already existed, SUBACK need not wait for this entry
-        // to reach other nodes.
+        // If the routes already existed, SUBACK need not wait for this entry to reach other nodes.
+        let is_unchanged = self.filters.changes.len() == earlier_changes;
         self.record_route_changes();
-        Some(Outcome::Subscribed(self.stored.routes_changed_at))
+        let required = self.required_routes_index(slot, subscriptions).filter(|_| is_unchanged);
+        Some(Outcome::Subscribed(required.unwrap_or(self.stored.routes_changed_at)))
     }
 
     pub(crate) fn subscribe_offline(&mut self, request: &OfflineSubscribe) -> Option<Outcome> {
@@ -64,7 +66,7 @@ impl InboxState {
             let Ok(at) = inbox.position_of(filter.as_ref()) else { continue };
             let old = inbox.remove_subscription(at);
             self.superseded_count -= old.superseded_count();
-            self.filters.replace(slot, Some((&old, inbox.last_node_if_offline())), None);
+            self.filters.replace(slot, &inbox.client_id, Some((&old, inbox.last_node_if_offline())), None);
         }
         Some(Outcome::Done)
     }

@@ -23,9 +23,9 @@ impl InboxState {
                 let Ok(at) = inbox.position_of(filter) else { continue };
                 let subscribed = &mut inbox.subscriptions[at];
                 if subscribed.is_suspended != is_suspended {
-                    self.filters.replace(slot, Some((subscribed, last_node)), None);
+                    self.filters.replace(slot, &inbox.client_id, Some((subscribed, last_node)), None);
                     subscribed.is_suspended = is_suspended;
-                    self.filters.replace(slot, None, Some((subscribed, last_node)));
+                    self.filters.replace(slot, &inbox.client_id, None, Some((subscribed, last_node)));
                 }
             }
         }

@@ -7,6 +7,7 @@ mod limits;
 mod messages;
 mod naive;
 mod overflow;
+mod patterns;
 mod pinned;
 mod properties;
 mod qos_0;

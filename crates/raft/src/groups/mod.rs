@@ -101,6 +101,10 @@ pub struct Groups {
     diverged: watch::Sender<Option<GroupId>>,
 }
 
+pub(crate) fn members_outnumber_replicas(state: &ClusterState) -> bool {
+    state.settings().is_some_and(|settings| state.members().len() > usize::from(settings.replicas))
+}
+
 impl Groups {
     /// Opens and starts the cluster group. The partitions are opened separately.
     ///
@@ -206,8 +210,7 @@ impl Groups {
     pub(crate) fn refresh_scale_out(&self) {
         let is_adopted = self.can_write_format(SCALE_OUT_FORMAT_VERSION);
         let state = &self.cluster.replica.read().state;
-        let applies = is_adopted
-            && state.settings().is_some_and(|settings| state.members().len() > usize::from(settings.replicas));
+        let applies = is_adopted && members_outnumber_replicas(state);
         let filters = applies && self.config.filtered_feeds;
         if filters != self.scale_out.filtered_feeds() {
             self.scale_out.set_filtered_feeds(filters);

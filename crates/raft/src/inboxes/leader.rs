@@ -5,10 +5,10 @@
 
 use crate::{
     config::MAINTENANCE_INTERVAL,
-    groups::{Groups, hosted::HostedInboxes, inbox_proposer::PendingProposal},
+    groups::{Groups, hosted::HostedInboxes, inbox_proposer::PendingProposal, members_outnumber_replicas},
     inboxes::{entries, relay},
     metrics::{INBOX_BYTES, INBOX_MESSAGES, INBOX_SESSIONS},
-    payload::SECTIONS_FORMAT_VERSION,
+    payload::{SCALE_OUT_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
 };
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -93,24 +93,35 @@ async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
 }
 
 /// Returns the maintenance commands that the inbox group has yet to apply: fences from the cluster state, and this
-/// node's limits and queue settings.
+/// node's limits, queue settings and routing setting.
 fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;
     let limits = current_limits(groups, hosted);
     let user_limits = missing_user_limits(groups, hosted);
+    let pattern_routes = wants_pattern_routes(groups);
     let state = &hosted.replica().read().state.state;
     let policy = Some(groups.config().queue_policy).filter(|policy| has_policies && state.policy() != Some(*policy));
     fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
     let limits = Some(limits).filter(|limits| *limits != state.limits());
     let fences = fences.into_iter().map(|(node, up_to)| InboxMaintenance::Fence { node, up_to });
     let qos_0 = Some(groups.config().queue_qos_0).filter(|is_on| has_policies && *is_on != state.queues_qos_0());
+    let pattern_routes = pattern_routes.filter(|is_on| *is_on != state.has_pattern_routes());
     fences
         .chain(limits.map(InboxMaintenance::SetLimits))
         .chain(policy.map(InboxMaintenance::SetPolicy))
         .chain(qos_0.map(InboxMaintenance::SetQueueQos0))
+        .chain(pattern_routes.map(InboxMaintenance::SetPatternRoutes))
         .chain(user_limits)
         .collect()
+}
+
+/// Returns `None` before the cluster has adopted the format. Reads the cluster state, because [`Groups::scale_out`] may
+/// not reflect its latest change yet.
+fn wants_pattern_routes(groups: &Groups) -> Option<bool> {
+    let (cluster, config) = (&groups.cluster().replica.read().state, groups.config());
+    (cluster.format_version_in_use() >= SCALE_OUT_FORMAT_VERSION)
+        .then(|| config.pattern_routes && !config.queue_qos_0 && members_outnumber_replicas(cluster))
 }
 
 fn current_limits(groups: &Groups, hosted: &HostedInboxes) -> InboxLimits {

@@ -3,9 +3,11 @@
 //!
 //! Two rules prevent a node from acknowledging a message without sending it to all those groups. A SUBACK waits until
 //! all registered nodes have applied the subscription's route change (`propagation.rs`). A node that registers later
-//! first catches up to a read point (`catch_up.rs`).
+//! first catches up to a read point (`catch_up.rs`). With pattern routes, the group also records which routes all nodes
+//! know (`confirmation.rs`).
 
 mod catch_up;
+mod confirmation;
 mod follower;
 mod progress;
 mod propagation;
@@ -77,7 +79,11 @@ impl InboxRoutes {
                 following.push(async move {
                     groups.until_inboxes_bootstrapped().await;
                     let rounds = PropagationCheck { groups, read_points, group, local_progress };
-                    tokio::join!(follower::follow(groups, group, local_progress, sink), rounds.run(known));
+                    tokio::join!(
+                        follower::follow(groups, group, local_progress, sink),
+                        rounds.run(known),
+                        confirmation::run(groups, group, local_progress, known)
+                    );
                 });
             }
             tokio::join!(join_all(following), self.catch_up.run(groups, read_points, &self.local_progress));

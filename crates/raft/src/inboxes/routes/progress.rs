@@ -26,6 +26,11 @@ impl Progress {
         wanted.wait_for(|wanted| *wanted > reached).await.map_or(reached, |wanted| *wanted)
     }
 
+    /// Watches the index that the task has reached.
+    pub(super) fn watch(&self) -> watch::Receiver<LogIndex> {
+        self.reached.subscribe()
+    }
+
     pub(super) fn advance(&self, index: LogIndex) {
         raise(&self.reached, index);
     }

@@ -3,9 +3,12 @@
 //! If the replica no longer has the changes after the cursor, the node reloads all routes in pages. Each page replaces
 //! only its own range of filters, so an unchanged route is never missing. New changes are sent along with the pages, so
 //! a long reload does not fall behind.
+//!
+//! A pattern and the filters that it stands for replace each other, and can be on different pages. A reload therefore
+//! removes non-shared routes only with its last page.
 
 use rollcall_inbox::{InboxState, Route, RouteChanges};
-use rollcall_types::LogIndex;
+use rollcall_types::{LogIndex, split_shared};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, ops::Bound};
 
@@ -48,7 +51,8 @@ impl RouteUpdate {
             Some(changes) if changes.routes.is_empty() => (none, cursor.reload_after.clone()),
             Some(changes) => (changes, cursor.reload_after.clone()),
         };
-        let page = loading.map(|after| {
+        // A page must not be newer than the changes, or it could lack a route whose replacement has not been sent.
+        let page = loading.filter(|_| changes.through >= state.routes_changed_at()).map(|after| {
             let mut routes = state.routes(&after, ROUTES_PER_UPDATE);
             routes.truncate(count_fitting(&routes));
             RoutePage { after, routes }
@@ -86,6 +90,8 @@ pub(super) struct FollowedRoutes {
     pub(super) cursor: RouteCursor,
     /// The known filters. They are sorted so that a reloaded page reveals which filters were removed.
     filters: BTreeSet<Box<str>>,
+    /// The routes to remove from the routing table when the reload ends.
+    deferred_removals: BTreeSet<String>,
 }
 
 impl FollowedRoutes {
@@ -109,7 +115,19 @@ impl FollowedRoutes {
             self.record_filters(&page);
             routes.append(&mut page);
         }
+        self.defer_removals_during_reload(&mut routes);
         routes
+    }
+
+    fn defer_removals_during_reload(&mut self, routes: &mut Vec<Route>) {
+        if self.cursor.reload_after.is_some() {
+            let removals = routes.extract_if(.., |route| route.count == 0 && split_shared(&route.filter).is_none());
+            self.deferred_removals.extend(removals.map(|route| route.filter));
+        } else {
+            let deferred = std::mem::take(&mut self.deferred_removals).into_iter();
+            let gone = deferred.filter(|filter| !self.filters.contains(filter.as_str()));
+            routes.extend(gone.map(|filter| Route { filter, count: 0, offline: false }));
+        }
     }
 
     fn record_filters(&mut self, routes: &[Route]) {

@@ -8,10 +8,13 @@ use super::{
 };
 use crate::payload::INBOX_FORMAT_VERSION;
 use rollcall_inbox::{
-    Attach, Attachment, Batch, Command, InboxLimits, InboxState, Operation, Outcome, Step, StepOutcome, Subscription,
+    Attach, Attachment, Batch, Command, FOLD_THRESHOLD, InboxLimits, InboxMaintenance, InboxState, Operation, Outcome,
+    Step, StepOutcome, Subscription,
 };
 use rollcall_test_stored_bytes::{decode, encode, hold_in};
-use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner, QoS};
+use rollcall_types::{
+    ClientId, ClusterTime, Epoch, IdPattern, Incarnation, LogIndex, NodeId, OperationNumber, Owner, QoS,
+};
 use std::collections::BTreeSet;
 
 /// A group with one session, and a node that follows it.
@@ -29,8 +32,13 @@ impl Pair {
     fn new() -> Pair {
         let state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
         let mut pair = Pair { state, ..Pair::default() };
+        pair.attach("car");
+        pair
+    }
+
+    fn attach(&mut self, client: &str) {
         let attach = Attach {
-            client_id: ClientId::new("car").unwrap(),
+            client_id: ClientId::new(client).unwrap(),
             epoch: Epoch(1),
             session: Epoch(1),
             username: "user".into(),
@@ -38,8 +46,33 @@ impl Pair {
             expiry_s: 60,
             expects_import: false,
         };
-        let Outcome::Attached(attached) = pair.apply(Operation::Attach(Box::new(attach))) else { panic!("refused") };
-        Pair { attachment: attached.attachment, ..pair }
+        let Outcome::Attached(attached) = self.apply(Operation::Attach(Box::new(attach))) else { panic!("refused") };
+        self.attachment = attached.attachment;
+    }
+
+    /// Has enough devices for a pattern, and over two pages of routes between the pattern and their filters.
+    fn with_fleet() -> Pair {
+        let mut pair = Pair::new();
+        pair.subscribe((0..2500).map(|number| format!("a{number}")));
+        for number in 0..FOLD_THRESHOLD {
+            pair.attach(&format!("d{number}"));
+            pair.subscribe([format!("z/d{number}")]);
+        }
+        pair
+    }
+
+    fn set_pattern_routes(&mut self, is_on: bool) {
+        self.index += 1;
+        let steps = vec![Step::Maintenance(InboxMaintenance::SetPatternRoutes(is_on))];
+        self.state.apply(LogIndex(self.index), &Command { now: ClusterTime(1), steps });
+    }
+
+    fn catch_up_while_the_fleet_stays_routed(&mut self) {
+        let pattern = IdPattern::of("d1", "z/d1").unwrap().route_key();
+        while self.step() {
+            assert!(self.table.contains(&pattern) || self.table.contains("z/d1"));
+        }
+        self.catch_up();
     }
 
     fn apply(&mut self, operation: Operation) -> Outcome {
@@ -106,6 +139,30 @@ fn a_reload_removes_only_routes_that_are_gone_and_misses_no_change_between_its_p
     pair.subscribe(["0001/new", "2500/new"]);
     pair.catch_up();
     assert_eq!(Vec::from_iter(pair.removed), ["0000", "0001", "1025", "2500", "2999"]);
+}
+
+#[test]
+fn a_reload_keeps_a_withdrawn_pattern_until_its_filters_are_loaded() {
+    let mut pair = Pair::with_fleet();
+    pair.set_pattern_routes(true);
+    pair.catch_up();
+    pair.set_pattern_routes(false);
+    pair.state = decode(&encode(&pair.state));
+    pair.catch_up_while_the_fleet_stays_routed();
+}
+
+#[test]
+fn a_reload_keeps_folded_filters_until_their_pattern_arrives_behind_other_changes() {
+    let mut pair = Pair::with_fleet();
+    pair.catch_up();
+    pair.subscribe(["b"]);
+    pair.state = decode(&encode(&pair.state));
+    pair.step();
+    for round in 0..5 {
+        pair.subscribe((0..1024).map(|number| format!("A{round}-{number}")));
+    }
+    pair.set_pattern_routes(true);
+    pair.catch_up_while_the_fleet_stays_routed();
 }
 
 #[test]
