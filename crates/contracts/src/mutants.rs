@@ -73,6 +73,12 @@ pub enum Mutant {
     OnlyLastOwnerConfirms,
     /// An inbox group records its routes as known to all nodes without waiting for them.
     InboxRoutesConfirmedEarly,
+    /// An inbox group never records that all nodes know its routes.
+    InboxRoutesNeverConfirmed,
+    /// A message that matches an inbox group's pattern is written only if its client is connected to another node.
+    OfflineInboxSkipped,
+    /// A session with an inbox does not notify the former owners and the watchers of its client id.
+    InboxSessionNotifiesNoOwner,
     /// A node that lost its lease never registers a new incarnation.
     NeverRegistersAgain,
     /// The log is never synced to disk.

@@ -23,7 +23,7 @@ use crate::{
     subscriptions::Subscriptions,
 };
 use futures_util::future::OptionFuture;
-use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, PresenceStore, RetainedPosition};
+use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, PresenceStore, RetainedPosition, mutants::Mutant};
 use rollcall_inbox::{Attach, AttachResult, Operation, Outcome, RetainedOffset, Subscription, UNREPORTED_MAX};
 use rollcall_session::{CloseReason, ConnectRefusal, InboxStart};
 use rollcall_types::{Epoch, Incarnation};
@@ -212,7 +212,9 @@ impl InboxAttacher {
         let start = InboxStart { first, sent, unreported_max: UNREPORTED_MAX, accepted };
         let session =
             Arc::new(ClientSession::with_inbox(whose, link, start, served, request.attach_params.session_expiry_s));
-        session.revocations.start(&*self.store, &request.client_id, granted);
+        if !Mutant::InboxSessionNotifiesNoOwner.is_on() {
+            session.revocations.start(&*self.store, &request.client_id, granted);
+        }
         if self.config.queue_qos_0 && next > first {
             session.place_barrier_at(next);
         }

@@ -149,5 +149,6 @@ impl Locations {
 
 fn narrow(found: &mut PatternMatch, location: Location) {
     found.nodes.retain(|node| Some(*node) == location.node);
-    found.inboxes.retain(|_| location.may_have_inbox);
+    let is_skipped = Mutant::OfflineInboxSkipped.is_on() && location.node.is_none();
+    found.inboxes.retain(|_| location.may_have_inbox && !is_skipped);
 }

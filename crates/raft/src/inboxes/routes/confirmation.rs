@@ -19,6 +19,7 @@ pub(super) async fn run(groups: &Groups, group: InboxGroup, local_progress: &Pro
         // A follower keeps checking too, because it may become the leader.
         while let Some((index, is_leader)) = unconfirmed(groups, group) {
             if is_leader
+                && !Mutant::InboxRoutesNeverConfirmed.is_on()
                 && (Mutant::InboxRoutesConfirmedEarly.is_on() || cluster_progress.wait_for_index(index).await)
                 && let Some(hosted) = groups.inbox_replica(group)
             {

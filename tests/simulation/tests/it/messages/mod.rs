@@ -1,3 +1,4 @@
 //! Scripted interleavings of clients, messages and faults.
 
 mod forwarding;
+mod inbox_patterns;
