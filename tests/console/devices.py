@@ -42,9 +42,9 @@ class Device:
         self.accepted = not reason.is_failure
         return reason.value not in SERVER_UNAVAILABLE
 
-    def subscribe(self, topic_filter):
-        self._client.subscribe(topic_filter, qos=1)
-        assert not self._acks.get(timeout=WITHIN_S).is_failure, topic_filter
+    def subscribe(self, *filters):
+        self._client.subscribe([(one, mqtt.SubscribeOptions(qos=1)) for one in filters])
+        assert not self._acks.get(timeout=WITHIN_S).is_failure, filters
 
     def publish(self, topic, payload, retain=False, wait=True):
         sent = self._client.publish(topic, payload, qos=1, retain=retain)

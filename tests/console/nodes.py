@@ -34,7 +34,7 @@ def free_ports(number):
 
 
 class Node:
-    def __init__(self, program, folder, name, ports, seeds):
+    def __init__(self, program, folder, name, ports, seeds, replicas):
         self.program, self.folder, self.name = program, folder, name
         self.mqtt, self.http, self.admin, self.mesh = ports
         self.url = f"http://127.0.0.1:{self.admin}/"
@@ -47,6 +47,7 @@ class Node:
         self.config.write_text(
             f'[node]\nname = "{name}"\ndata_dir = "{folder / name}"\nadvertise_host = "127.0.0.1"\n'
             f'[cluster]\nname = "console"\nseeds = {json.dumps(seeds)}\nexpect_nodes = 3\nsecret = "of-the-test"\n'
+            f"replicas = {replicas}\n"
             f'[listeners]\nmqtt = "127.0.0.1:{self.mqtt}"\nhttp = "127.0.0.1:{self.http}"\n'
             f'admin = "127.0.0.1:{self.admin}"\nmesh = "127.0.0.1:{self.mesh}"\n'
             f"[limits]\nmessages_per_second = 10000\nconnections = 1000\n"
@@ -86,10 +87,10 @@ class Node:
 class Nodes:
     """The three of them, stopped at the end."""
 
-    def __init__(self, program, folder):
+    def __init__(self, program, folder, replicas=3):
         ports = free_ports(12)
         meshes = [f"127.0.0.1:{ports[4 * n + 3]}" for n in range(3)]
-        self.all = [Node(program, folder, f"n{n + 1}", ports[4 * n : 4 * n + 4], meshes) for n in range(3)]
+        self.all = [Node(program, folder, f"n{n + 1}", ports[4 * n : 4 * n + 4], meshes, replicas) for n in range(3)]
         self.folder = folder
 
     def __enter__(self):

@@ -12,7 +12,7 @@ from selenium.webdriver.common.keys import Keys
 import kafka
 import webhook
 from devices import Device
-from nodes import PASSWORD, PAYLOAD_BYTES, QUEUE_MESSAGES
+from nodes import PASSWORD, PAYLOAD_BYTES, QUEUE_MESSAGES, Nodes
 from waiting import WITHIN_S, awaited
 
 FLEET = 12
@@ -398,6 +398,27 @@ def never_shows_unknown_as_offline(t):
     t.browser.shows("#status", "Unknown")
 
 
+def explains_broadcast_subscriptions(t):
+    """Starts its own cluster, because pattern routes need more members than replicas."""
+    folder = t.folder / "routing"
+    folder.mkdir()
+    with Nodes(t.nodes[0].program, folder, replicas=1) as nodes:
+        first, second, _ = nodes.all
+        awaited("pattern routes are active", lambda: second.call("GET", "routing")["pattern_routes"])
+        devices = [Device(f"car{n}", second) for n in range(40)]
+        for n, device in enumerate(devices):
+            device.subscribe(f"devices/car{n}/#", *(f"{MARKUP}/serial-{n}-{channel}" for channel in range(25)))
+        t.browser.open(first.url)
+        t.sign_in("viewer")
+        t.browser.go("topics")
+        for text in "Make the client id", "No level of the filter", f"{MARKUP}/serial-0-", "patterns\n24\n":
+            t.browser.shows("#routing", text)
+        assert not t.browser.all("#routing img")
+        t.checks.view("routing")
+        for device in devices:
+            device.disconnect()
+
+
 ALL = (
     signs_in,
     publishes_and_receives,
@@ -417,4 +438,5 @@ ALL = (
     respects_roles,
     shows_the_api_page,
     never_shows_unknown_as_offline,
+    explains_broadcast_subscriptions,
 )

@@ -92,3 +92,40 @@ pub struct SharedGroupMember {
     pub connected: bool,
     pub lag: u64,
 }
+
+/// How subscriptions are announced to the other nodes. A connected persistent session counts on its node and in its
+/// inbox group.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Routing {
+    /// Whether the responding node folds new subscriptions into pattern routes.
+    pub pattern_routes: bool,
+    /// The number of subscriptions on nodes that a pattern route covers.
+    pub folded: u64,
+    /// The other subscriptions on nodes, the most frequent reason first.
+    pub broadcast: Vec<Broadcast>,
+    /// The number of different filters among `broadcast`, counted on each node.
+    pub broadcast_filters: u64,
+    /// The number of subscriptions in inbox groups that a pattern route covers.
+    pub inbox_folded: u64,
+    /// The number of other subscriptions in inbox groups.
+    pub inbox_broadcast: u64,
+    /// Nodes that did not respond or run an earlier release. They and the inbox groups that they lead are not counted.
+    pub unanswered: Vec<String>,
+}
+
+/// The subscriptions that are sent to all nodes for one reason.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Broadcast {
+    /// The `reason` label of the metric `rollcall_subscriptions_broadcast`, such as `no_client_id`.
+    pub reason: String,
+    pub subscriptions: u64,
+    /// Up to three of the subscriptions.
+    pub examples: Vec<BroadcastExample>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BroadcastExample {
+    pub client_id: String,
+    /// The first 256 characters of the filter.
+    pub filter: String,
+}

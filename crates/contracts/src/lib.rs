@@ -77,6 +77,7 @@ pub use messages::publish::{
 };
 pub use messages::retained_store::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
 pub use messages::routes::{InboxRouteProgress, InboxRouteSink, RouteAnnouncer, RoutePropagation};
+pub use messages::routing_report::{BROADCAST_EXAMPLES_MAX, BroadcastSubscriptions, RoutingCounts, RoutingReport};
 pub use messages::session_links::SessionLinks;
 pub use messages::size::payload_and_property_bytes;
 pub use messages::will_order::{WillGuard, WillRecipients};

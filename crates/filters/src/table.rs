@@ -2,7 +2,7 @@
 //! filters.
 
 use crate::{id_table::NONE, overlap::overlaps, session_filters::SessionFilters, subscribers::Subscribers, trie::Trie};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 /// A set of subscriptions. `S` is the session id and `O` holds the subscription options.
 ///
@@ -93,6 +93,18 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
     /// Returns each session that has at least one subscription.
     pub fn sessions(&self) -> impl Iterator<Item = &S> {
         self.filters_by_session.keys()
+    }
+
+    /// Like [`Self::sessions`], but starts after this session.
+    pub fn sessions_after(&self, after: Option<&S>) -> impl Iterator<Item = &S> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.filters_by_session.range::<S, _>((start, Bound::Unbounded)).map(|(session, _)| session)
+    }
+
+    /// Returns the number of different filters.
+    #[must_use]
+    pub fn filter_count(&self) -> usize {
+        self.subscriber_slots.len() - self.free_slots.len()
     }
 
     /// Adds a subscription. If the session already has one with the same filter, replaces its options.

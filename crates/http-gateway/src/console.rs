@@ -115,6 +115,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/messages/message_trace.js" SCRIPT,
     "views/messages/publish_form.js" SCRIPT,
     "views/messages/retained.js" SCRIPT,
+    "views/messages/routing.js" SCRIPT,
     "views/messages/subscriptions.js" SCRIPT,
     "views/messages/test_client.js" SCRIPT,
     "views/overview.js" SCRIPT,

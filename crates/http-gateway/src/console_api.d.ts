@@ -103,6 +103,15 @@ declare namespace Api {
   type BlockingRecords = {
     "blocking_records": Array<Api.BlockingRecord>;
   };
+  type Broadcast = {
+    "examples": Array<Api.BroadcastExample>;
+    "reason": string;
+    "subscriptions": number;
+  };
+  type BroadcastExample = {
+    "client_id": string;
+    "filter": string;
+  };
   type Certificate = {
     "authority": string;
     "changed_at": number;
@@ -737,6 +746,15 @@ declare namespace Api {
     "retained": Array<Api.Message>;
   };
   type Role = "client" | "viewer" | "operator" | "admin";
+  type Routing = {
+    "broadcast": Array<Api.Broadcast>;
+    "broadcast_filters": number;
+    "folded": number;
+    "inbox_broadcast": number;
+    "inbox_folded": number;
+    "pattern_routes": boolean;
+    "unanswered": Array<string>;
+  };
   type Rule = {
     "enabled"?: boolean;
     "name"?: string;
@@ -1362,6 +1380,9 @@ interface ApiPaths {
   "retained/{topic}": {
     DELETE: { body: never; response: null };
     GET: { body: never; response: Api.Message };
+  };
+  "routing": {
+    GET: { body: never; response: Api.Routing };
   };
   "rule-counters": {
     GET: { body: never; response: Api.RuleCounterList };

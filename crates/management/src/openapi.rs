@@ -62,6 +62,7 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         diagnostics::packet_trace::stream,
         diagnostics::subscribe::stream,
         interests::topics,
+        interests::routing,
         interests::shared_groups,
         retained::list,
         retained::get,

@@ -104,6 +104,7 @@ impl Call<'_> {
                 _ => messaging::sessions::get(call, &id).await,
             },
             Endpoint::Topics => messaging::interests::topics(call).await,
+            Endpoint::Routing => messaging::interests::routing(call).await,
             Endpoint::SharedGroups => messaging::interests::shared_groups(call).await,
             Endpoint::RetainedMessages => messaging::retained::list(call).await,
             Endpoint::RetainedMessage(topic) => match method {

@@ -31,6 +31,36 @@ pub enum BroadcastReason {
     PatternLimit,
 }
 
+impl BroadcastReason {
+    pub const ALL: [Self; 9] = [
+        Self::Disabled,
+        Self::NoClientId,
+        Self::Shared,
+        Self::SystemTopic,
+        Self::Condition,
+        Self::InMemorySession,
+        Self::QueueQos0,
+        Self::BelowThreshold,
+        Self::PatternLimit,
+    ];
+
+    /// Returns the name used in metrics and in the management API.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Disabled => "disabled",
+            Self::NoClientId => "no_client_id",
+            Self::Shared => "shared",
+            Self::SystemTopic => "system_topic",
+            Self::Condition => "condition",
+            Self::InMemorySession => "in_memory_session",
+            Self::QueueQos0 => "queue_qos0",
+            Self::BelowThreshold => "below_threshold",
+            Self::PatternLimit => "pattern_limit",
+        }
+    }
+}
+
 /// Counts a node's subscriptions by pattern.
 #[derive(Clone, Debug, Default)]
 pub struct PatternCounts {

@@ -30,8 +30,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The number of log entries by which a replica may lag and still count as caught up.
 const LAG_MAX: u64 = 1000;
-/// How often the lag of shared subscriptions is measured.
-const SHARED_LAG_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the gauges of shared lag and of subscription routing are updated.
+const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The identity and settings of a member.
 pub struct MemberConfig {
@@ -235,17 +235,18 @@ async fn run_broker_tasks(broker: Arc<Broker>, sys_interval: Duration, stop: Can
         }
     };
     let (retained, shared) = (Arc::clone(&broker.retained).run(), Arc::clone(&broker.shared).dispatch_orphans());
-    let lag = async {
+    let gauges = async {
         loop {
-            tokio::time::sleep(SHARED_LAG_INTERVAL).await;
+            tokio::time::sleep(GAUGE_INTERVAL).await;
             broker.shared_lag.update_metrics().await;
+            broker.interests.update_metrics();
         }
     };
     let expired = Arc::clone(&broker.connector).watch_credential_expiry();
     let events = Arc::clone(&broker.events).run();
     let inboxes = Arc::clone(&broker).run_inbox_tasks();
     let wills = broker.wills.confirm_deliveries();
-    let serving = async { tokio::join!(inboxes, wills, retained, shared, events, system_topics, lag, expired) };
+    let serving = async { tokio::join!(inboxes, wills, retained, shared, events, system_topics, gauges, expired) };
     tokio::select! {
         biased;
         () = stop.cancelled() => {}

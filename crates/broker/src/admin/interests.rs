@@ -3,6 +3,7 @@
 //! received them yet.
 
 use crate::{
+    admin::routing::RoutingReporter,
     client_session::ClientSession,
     inboxes::Inboxes,
     peers::{
@@ -16,7 +17,7 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use rollcall_contracts::{
     ControlError, INTERESTS_PER_PAGE_MAX, InboxLog, Interest, InterestPage, InterestQuery, InterestedMember, Interests,
-    LISTED_MEMBERS_MAX, NodeInterest,
+    LISTED_MEMBERS_MAX, NodeInterest, RoutingReport,
 };
 use rollcall_inbox::{FilterSubscribers, InboxQueryResponse, Member, Query};
 use rollcall_routing::split_shared;
@@ -49,6 +50,7 @@ pub struct InterestQueries {
     peer_client: PeerClient,
     subscriptions: Arc<Subscriptions>,
     inboxes: Arc<Inboxes>,
+    pub(super) routing: RoutingReporter,
 }
 
 impl InterestQueries {
@@ -57,7 +59,13 @@ impl InterestQueries {
             peer_client: resources.peer_client.clone(),
             subscriptions: resources.subscriptions.clone(),
             inboxes: inboxes.clone(),
+            routing: RoutingReporter::new(resources, inboxes),
         })
+    }
+
+    /// Updates the gauges of folded and broadcast subscriptions. Call it periodically.
+    pub fn update_metrics(&self) {
+        self.routing.update_metrics();
     }
 
     /// Returns the next page of this node's filters, and whether more follow.
@@ -100,6 +108,10 @@ impl InterestQueries {
 
 #[async_trait]
 impl Interests for InterestQueries {
+    async fn routing(&self) -> RoutingReport {
+        self.routing.cluster_report().await
+    }
+
     async fn interests(&self, query: InterestQuery) -> Result<InterestPage, ControlError> {
         let InterestQuery { prefix, after, limit, with_members } = query.clone();
         let limit = limit.clamp(1, INTERESTS_PER_PAGE_MAX);

@@ -5,3 +5,4 @@ pub(crate) mod data_plane;
 pub(crate) mod diagnostics;
 pub(crate) mod interests;
 pub(crate) mod peer_server;
+mod routing;

@@ -120,6 +120,7 @@ impl PeerServer {
                 let (interests, has_more) = self.interests.local_page(&prefix, &after, limit, with_members);
                 encode(&PeerReply::Interests { interests, has_more })
             }
+            PeerRequest::CountRouting => encode(&PeerReply::Routing(self.interests.routing.local_report().await)),
             PeerRequest::ListRefusals { text, limit } => {
                 let records = self.refusals.find_local(RefusalQuery { text, client_id: None, limit: limit as usize });
                 encode(&PeerReply::Refusals(records.into_iter().map(|record| record.refusal).collect()))

@@ -4,7 +4,7 @@ use crate::client_session::handover::ExportedSession;
 use bytes::Bytes;
 use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
-    ConnectionRecord, PacketFilter, PolicyImpact, Refusal, RefusalQuery, RefusalRecord, TracedPacket,
+    ConnectionRecord, PacketFilter, PolicyImpact, Refusal, RefusalQuery, RefusalRecord, RoutingCounts, TracedPacket,
 };
 use rollcall_inbox::{Audience, ClientBacklog};
 use rollcall_resources::integration::NodeTrace;
@@ -142,6 +142,8 @@ pub(crate) enum PeerRequest {
         pinned: Option<InboxGroup>,
         group: InboxGroup,
     },
+    /// Counts the node's folded and broadcast subscriptions. Read-only.
+    CountRouting,
 }
 
 /// Identifies the session to locate for a handover.
@@ -192,6 +194,7 @@ pub(crate) enum PeerReply {
     SlowSubscriber(Option<ClientId>),
     Backlogs(Vec<ClientBacklog>),
     IdleSubscribers(IdleSubscribers),
+    Routing(RoutingCounts),
 }
 
 /// The recipients on one node that a waiting source delays.

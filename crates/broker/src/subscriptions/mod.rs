@@ -6,6 +6,7 @@ pub(crate) mod options;
 pub(crate) mod overlap;
 mod routes;
 pub(crate) mod shared;
+mod statistics;
 mod suspended;
 
 use crate::{
@@ -99,7 +100,7 @@ impl Subscriptions {
         let groups = SharedGroups::new(config.shared_strategy);
         Subscriptions {
             inner: RwLock::new(Inner { groups, ..Inner::default() }),
-            routes: Routes { announcer, scale_out, queue_qos_0: config.queue_qos_0 },
+            routes: Routes { announcer, scale_out, queue_qos_0: config.queue_qos_0, counts: Mutex::default() },
             conditions: Mutex::default(),
         }
     }

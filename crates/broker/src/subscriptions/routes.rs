@@ -4,10 +4,11 @@ use crate::{
     client_session::ClientSession,
     subscriptions::{options::SubscriptionOptions, shared::SharedGroups},
 };
+use parking_lot::Mutex;
 use rollcall_contracts::{RouteAnnouncer, ScaleOut};
 use rollcall_routing::{BroadcastReason, PatternCounts};
 use rollcall_types::{IdPattern, join_condition};
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// Called under the subscription lock, to keep changes in order.
 #[derive(Default)]
@@ -15,6 +16,8 @@ pub(super) struct Routes {
     pub(super) announcer: Option<Arc<dyn RouteAnnouncer>>,
     pub(super) scale_out: Arc<ScaleOut>,
     pub(super) queue_qos_0: bool,
+    /// The number of announced non-shared subscriptions by reason. `None` counts the folded ones.
+    pub(super) counts: Mutex<BTreeMap<Option<BroadcastReason>, u64>>,
 }
 
 impl Routes {
@@ -59,6 +62,7 @@ impl Routes {
     }
 
     pub(super) fn announce_added(&self, session: &ClientSession, filter: &str, options: &SubscriptionOptions) {
+        *self.counts.lock().entry(options.broadcast_reason).or_default() += 1;
         let Some(announcer) = &self.announcer else { return };
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
         match folded_into(session, filter, options) {
@@ -68,6 +72,7 @@ impl Routes {
     }
 
     pub(super) fn announce_removed(&self, session: &ClientSession, filter: &str, options: &SubscriptionOptions) {
+        self.counts.lock().entry(options.broadcast_reason).and_modify(|count| *count = count.saturating_sub(1));
         let Some(announcer) = &self.announcer else { return };
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
         match folded_into(session, filter, options) {

@@ -1,6 +1,6 @@
 //! Cluster-wide listing of the topic filters that have subscribers, and of the members of shared subscriptions.
 
-use crate::ControlError;
+use crate::{ControlError, RoutingReport};
 use async_trait::async_trait;
 use rollcall_types::{ClientId, InboxGroup, NodeId};
 
@@ -14,6 +14,9 @@ pub trait Interests: Send + Sync + 'static {
     /// Returns the next page of filters in sorted order, each with the nodes that have subscribers. Fails only if the
     /// local node cannot respond.
     async fn interests(&self, question: InterestQuery) -> Result<InterestPage, ControlError>;
+
+    /// Counts the folded and the broadcast subscriptions of all nodes.
+    async fn routing(&self) -> RoutingReport;
 }
 
 /// Selects a page of subscribed filters.

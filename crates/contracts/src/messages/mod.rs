@@ -7,6 +7,7 @@ pub(crate) mod interests;
 pub(crate) mod publish;
 pub(crate) mod retained_store;
 pub(crate) mod routes;
+pub(crate) mod routing_report;
 pub(crate) mod session_links;
 pub(crate) mod size;
 pub(crate) mod will_order;

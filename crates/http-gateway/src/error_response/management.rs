@@ -12,7 +12,7 @@ impl Problem {
         StatusCode::NOT_FOUND,
         "not_found",
         "no such path; /api/v1/ serves cluster, nodes, rebalance, partitions, quota, log-level, clients, sessions, \
-         presence/events, topics, shared-groups, retained, messages, users, policies, authenticators, \
+         presence/events, topics, routing, shared-groups, retained, messages, users, policies, authenticators, \
          block-rules, tokens, certificate-authorities, certificates, device-identities, device-keys, alarms, \
          stats, refusals, trace, subscribe, audit, backup, resource-kinds and each kind that it lists. URL-encode a \
          name as one path segment",

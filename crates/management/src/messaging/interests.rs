@@ -1,10 +1,12 @@
-//! Endpoints that list subscribed topic filters and the members of shared subscriptions.
+//! Endpoints that list subscribed topic filters, their routing, and the members of shared subscriptions.
 
 use crate::{call::Call, node_names::NodeNames};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_api_model::{SharedGroup, SharedGroupMember, SharedGroups, Topic, Topics};
-use rollcall_contracts::{Interest, InterestPage, InterestQuery, NodeInterest};
+use rollcall_api_model::{
+    Broadcast, BroadcastExample, Routing, SharedGroup, SharedGroupMember, SharedGroups, Topic, Topics,
+};
+use rollcall_contracts::{BroadcastSubscriptions, Interest, InterestPage, InterestQuery, NodeInterest, RoutingReport};
 use rollcall_http_gateway::{
     error_response::Problem,
     in_runtime::InRuntime,
@@ -12,7 +14,7 @@ use rollcall_http_gateway::{
     response::json,
 };
 use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_share_key, split_shared};
-use std::{collections::BTreeSet, pin::pin};
+use std::{cmp::Reverse, collections::BTreeSet, pin::pin};
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -104,4 +106,35 @@ fn shared_group(interest: Interest, names: &NodeNames) -> Option<SharedGroup> {
     }
     let lag = members.iter().map(|member| member.lag).sum();
     Some(SharedGroup { group, filter, condition_id, members, more_members, lag })
+}
+
+/// Counts the subscriptions that are sent to all nodes, by reason.
+#[utoipa::path(
+    get,
+    path = "/api/v1/routing",
+    responses((status = 200, description = "success", body = Routing)),
+)]
+pub(crate) async fn routing(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let future = pin!(call.deps.interests.routing());
+    let RoutingReport { pattern_routes, counts, unresponsive_nodes } =
+        InRuntime { runtime: &call.deps.runtime, future }.await;
+    let mut broadcast: Vec<_> = counts.broadcast.into_iter().map(broadcast_entry).collect();
+    broadcast.sort_by_key(|entry| Reverse(entry.subscriptions));
+    let routing = Routing {
+        pattern_routes,
+        folded: counts.folded,
+        broadcast,
+        broadcast_filters: counts.broadcast_filters,
+        inbox_folded: counts.inbox_folded,
+        inbox_broadcast: counts.inbox_broadcast,
+        unanswered: NodeNames::new(call).unresponsive_names(unresponsive_nodes, Vec::new()),
+    };
+    Ok(json(StatusCode::OK, &routing))
+}
+
+fn broadcast_entry((reason, found): (String, BroadcastSubscriptions)) -> Broadcast {
+    let examples = found.examples.into_iter();
+    let examples = examples.map(|(id, filter)| BroadcastExample { client_id: id.as_str().to_owned(), filter });
+    Broadcast { reason, subscriptions: found.count, examples: examples.collect() }
 }

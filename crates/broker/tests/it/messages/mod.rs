@@ -9,6 +9,7 @@ pub(crate) mod inboxes;
 pub(crate) mod point_to_point;
 pub(crate) mod queued_qos_0;
 pub(crate) mod retained;
+pub(crate) mod routing_report;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;
 pub(crate) mod subscription_changes;

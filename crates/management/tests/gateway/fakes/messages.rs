@@ -3,11 +3,11 @@
 use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClientControl, ControlError, DataPlane, HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError,
-    PersistentSession, PublishAccepted, PublishError, RetainError, RetainedPage, RetainedPosition, RetainedReadError,
-    RetainedStore, SessionPage, SubscriptionState,
+    BroadcastSubscriptions, ClientControl, ControlError, DataPlane, HttpPublisher, InterestPage, InterestQuery,
+    Interests, KeepAliveError, PersistentSession, PublishAccepted, PublishError, RetainError, RetainedPage,
+    RetainedPosition, RetainedReadError, RetainedStore, RoutingCounts, RoutingReport, SessionPage, SubscriptionState,
 };
-use rollcall_types::{ClientId, Message, PartitionId, QoS, Subscription};
+use rollcall_types::{ClientId, Message, NodeId, PartitionId, QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc};
 
 #[async_trait]
@@ -90,6 +90,17 @@ impl ClientControl for Fake {
 
 #[async_trait]
 impl Interests for Fake {
+    async fn routing(&self) -> RoutingReport {
+        let examples = vec![(ClientId::new("c").unwrap(), "$share/g/a".to_owned())];
+        let broadcast = [
+            ("condition".to_owned(), BroadcastSubscriptions { count: 1, examples: Vec::new() }),
+            ("shared".to_owned(), BroadcastSubscriptions { count: 2, examples }),
+        ]
+        .into();
+        let counts = RoutingCounts { folded: 9, broadcast, broadcast_filters: 3, inbox_folded: 5, inbox_broadcast: 4 };
+        RoutingReport { pattern_routes: true, counts, unresponsive_nodes: vec![NodeId(4)] }
+    }
+
     async fn interests(&self, question: InterestQuery) -> Result<InterestPage, ControlError> {
         self.0.note(Call::Interests(question));
         self.let_go().await;

@@ -53,6 +53,20 @@ fn topics_are_listed_with_their_nodes_in_pages() {
 }
 
 #[test]
+fn broadcast_subscriptions_are_listed_with_the_most_frequent_reason_first() {
+    let (_running, mut connection) = running_as(Role::Viewer);
+    let broadcast = json!([
+        {"reason": "shared", "subscriptions": 2, "examples": [{"client_id": "c", "filter": "$share/g/a"}]},
+        {"reason": "condition", "subscriptions": 1, "examples": []},
+    ]);
+    let expected = json!({
+        "pattern_routes": true, "folded": 9, "broadcast": broadcast, "broadcast_filters": 3,
+        "inbox_folded": 5, "inbox_broadcast": 4, "unanswered": ["n4"],
+    });
+    assert_eq!(parsed(&connection.ask("GET", "/api/v1/routing", GOOD).body), expected);
+}
+
+#[test]
 fn shared_groups_are_listed_with_members_and_lag() {
     let (running, mut connection) = running_as(Role::Viewer);
     let member = |id: &str, connected, lag| InterestedMember { client_id: ClientId::new(id).unwrap(), connected, lag };

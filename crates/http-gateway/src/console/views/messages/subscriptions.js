@@ -6,6 +6,7 @@ import { number } from "../../ui/format.js";
 import { Card, Page, badge, clientLink, code } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
+import { RoutingCard } from "./routing.js";
 
 const MEMBERS_SHOWN_MAX = 20;
 
@@ -14,6 +15,7 @@ export function Topics({ params }) {
   const pages = useList("topics", { field: "topics", params: { prefix: params.prefix } });
   return html`
     <${Page} title="Topics" intro="Topic filters with at least one subscription. A client's page lists its own subscriptions.">
+      <${RoutingCard} />
       <${Card}>
         <${Filters} fields=${[{ name: "prefix", label: "Topic filter starts with" }]} params=${params} />
         ${pagedTable(pages, {
