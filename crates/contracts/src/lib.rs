@@ -81,7 +81,7 @@ pub use messages::routing_report::{BROADCAST_EXAMPLES_MAX, BroadcastSubscription
 pub use messages::session_links::SessionLinks;
 pub use messages::size::payload_and_property_bytes;
 pub use messages::will_order::{WillGuard, WillRecipients};
-pub use presence::feeds::{FeedBatch, FeedError, FeedMetadata, PresenceFeeds};
+pub use presence::feeds::{FeedBatch, FeedError, FeedMetadata, FeedRoutes, PresenceFeeds};
 pub use presence::queries::{
     ClientListQuery, ClientsPage, KnownClient, ListedClient, PresenceQueries, PresenceQueryResult,
 };

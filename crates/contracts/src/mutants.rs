@@ -57,6 +57,16 @@ pub enum Mutant {
     FeedReadTwice,
     /// After a failed read, a feed reader skips entries.
     FeedSkipsOnRetry,
+    /// A replica filters its feed although it has no lease, so it may lack routes.
+    FeedFilteredWithoutLease,
+    /// A replica filters its feed for a node whose routes it does not know.
+    FeedFilteredWithoutRoutes,
+    /// A replica does not send a will to the destinations that announced a matching pattern.
+    FeedIgnoresPatterns,
+    /// A node reads filtered feeds although it has persistent sessions in memory.
+    FeedFilteredDespiteSessions,
+    /// A node that switches to unfiltered reads receives the entries that its last poll had already skipped.
+    FeedUnfilteredFromOldCursor,
     /// A replica that starts from a snapshot skips the first entry after it.
     EntrySkippedAtRestore,
     /// A claim is acknowledged when the leader has it, before a quorum has committed it.

@@ -5,6 +5,7 @@
 //! fenced node are dropped. `receiver.rs` handles incoming items, and `stream_items.rs` defines their encoding.
 
 use crate::{
+    feed_routes,
     local_routes::LocalRoutes,
     remote_routes::{MemberLiveness, RemoteRoutes},
     stream_items::{EncodedMessage, failed_groups, is_rejection},
@@ -13,8 +14,9 @@ use bytes::Bytes;
 use futures_util::future::{Either, join_all};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rollcall_contracts::{
-    EnqueueFuture, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks, PeerPublisher, PendingAcks,
-    RouteAnnouncer, RoutePropagation, UnservedGroup, WillGuard, WillRecipients, mutants::Mutant,
+    EnqueueFuture, EventKind, FanOut, FeedRoutes, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks,
+    PeerPublisher, PendingAcks, RouteAnnouncer, RoutePropagation, UnservedGroup, WillGuard, WillRecipients,
+    mutants::Mutant,
 };
 use rollcall_mesh::{EnqueueError, ItemOutcome, OutgoingStreams, PendingReceipt, StreamInitializer, StreamTransport};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
@@ -350,6 +352,20 @@ impl RouteAnnouncer for Forwarder {
             }
             true
         }))
+    }
+}
+
+impl FeedRoutes for Forwarder {
+    fn are_complete(&self, incarnation: Incarnation) -> bool {
+        *self.ready_incarnation.borrow() >= incarnation && self.inboxes.pending().is_none()
+    }
+
+    fn will_readers(&self, client_id: &ClientId, will: &Message) -> Vec<Destination> {
+        feed_routes::will_readers(&self.routes.remote.read(), client_id, will)
+    }
+
+    fn event_readers(&self, kind: EventKind) -> Vec<Destination> {
+        feed_routes::event_readers(&self.routes.remote.read(), kind)
     }
 }
 

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod feed_routes;
 mod forwarder;
 #[cfg(test)]
 mod forwarder_test;

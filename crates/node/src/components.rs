@@ -118,6 +118,7 @@ impl Components {
         let (strategy, summaries) = (settings::shared_strategy(config), config.cluster.route_summaries.clone());
         let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), strategy, summaries, inbox_routes));
         replication.follow_inbox_routes(forwarder.routes());
+        replication.filter_feeds(forwarder.clone(), gate.clone());
         let (groups, marks) = (replication.groups().clone(), Arc::<EventDeliveryProgress>::default());
         let broker = Broker::new(
             BrokerConfig { cluster_id: bootstrap.cluster_id.clone(), ..settings::broker(config) },

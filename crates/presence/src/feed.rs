@@ -29,6 +29,15 @@ pub struct FeedEntry {
 }
 
 impl FeedEntry {
+    /// Returns true if this entry is the claim that made `will` due. The claim's node then publishes the will as an
+    /// ordinary message.
+    #[must_use]
+    pub fn triggered_will(&self, will: &FeedEntry) -> bool {
+        matches!((&will.transition, &self.transition), (Transition::WillDue(_), Transition::Connected))
+            && self.client_id == will.client_id
+            && self.position.previous() == will.position
+    }
+
     /// Returns the entry with its cluster times converted to real (wall-clock) time.
     #[must_use]
     pub fn in_real_time(self: &Arc<FeedEntry>, real_time: &RealTime) -> Arc<FeedEntry> {

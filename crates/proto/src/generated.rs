@@ -27,6 +27,15 @@ pub struct ReadFeedRequest {
     /// The newest entry format version that the reader supports; 0 means version 1.
     #[prost(uint32, tag = "6")]
     pub format: u32,
+    /// If not 0, the replica may leave out the entries that this node does not need.
+    #[prost(uint64, tag = "7")]
+    pub reader_node: u64,
+    /// The same for the inbox group with this group id.
+    #[prost(uint32, tag = "8")]
+    pub reader_group: u32,
+    /// If not 0, a filtered poll ends as soon as its cursor can pass this log index.
+    #[prost(uint64, tag = "9")]
+    pub awaited_index: u64,
 }
 /// The feed entries after the requested cursor.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -44,6 +53,12 @@ pub struct ReadFeedReply {
     /// Ordinal of the cursor for the next request.
     #[prost(uint32, tag = "4")]
     pub last_ordinal: u32,
+    /// True if entries that the reader does not need may have been left out.
+    #[prost(bool, tag = "5")]
+    pub filtered: bool,
+    /// In a filtered reply, all claims up to this epoch are at or before the new cursor.
+    #[prost(uint64, tag = "6")]
+    pub passed_epoch: u64,
 }
 /// Notifies a node that one of its connections has lost its claim. The feed carries the same information; this message
 /// only reduces the delay.

@@ -185,8 +185,8 @@ pub(crate) const MAINTENANCE_BATCH: u32 = 1000;
 pub(crate) const FEED_ENTRIES_PER_REPLY: usize = 512;
 /// How long a feed read on a peer waits for new entries.
 pub(crate) const FEED_POLL_TIMEOUT: Duration = Duration::from_millis(1000);
-/// A peer's long poll of a feed returns no sooner than this, unless an entry is urgent or the response is full. Every
-/// node follows every feed, so a response for each log entry would make a connect cost a call to each node.
+/// A peer's long poll of a feed returns no sooner than this, unless an entry is urgent or the response is full. A
+/// response for each log entry would make a connect cost a call to each of its readers.
 pub(crate) const FEED_LINGER: Duration = Duration::from_millis(50);
 /// Number of recent feed entries that this node caches per partition. A reader that is further behind reads from a
 /// replica.

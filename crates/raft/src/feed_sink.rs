@@ -1,7 +1,7 @@
 //! The interface through which components receive the partitions' feeds.
 
 use rollcall_presence::FeedEntry;
-use rollcall_types::{FeedPosition, PartitionId};
+use rollcall_types::{Epoch, FeedPosition, PartitionId};
 use std::sync::Arc;
 
 /// Receives the entries that this node reads from the partitions' feeds.
@@ -13,7 +13,14 @@ pub trait FeedSink: Send + Sync + 'static {
     fn on_gap(&self, partition: PartitionId, until: FeedPosition);
     /// Reports the start position: only entries after it are delivered. Must not block.
     fn on_start(&self, _partition: PartitionId, _at: FeedPosition) {}
+    /// Reports that the undelivered entries up to `through` were filtered out, because this node does not need them.
+    /// All claims up to `passed_epoch` have then been delivered or skipped. Must not block.
+    fn on_skipped(&self, _partition: PartitionId, _through: FeedPosition, _passed_epoch: Option<Epoch>) {}
+    /// No entries are skipped while this returns true.
+    fn needs_all_entries(&self) -> bool {
+        false
+    }
     /// Reports that no more feed entries up to this position will be delivered: each was already delivered, precedes
-    /// the start position, or was evicted unread. Must not block.
+    /// the start position, was skipped, or was evicted unread. Must not block.
     fn on_progress(&self, _partition: PartitionId, _position: FeedPosition) {}
 }

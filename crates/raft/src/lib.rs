@@ -43,7 +43,7 @@ pub use clock::boot_time;
 pub use config::{DISK_STALL_TIMEOUT, GroupsConfig, INITIAL_FEED_LIMITS};
 pub use feed_sink::FeedSink;
 pub use feeds::Feeds;
-pub use feeds::follower::{FeedRead, read_feed};
+pub use feeds::reads::{FeedRead, is_filterable, read_feed, read_feed_for_inboxes, until_filterable};
 pub use groups::disk_watch::WriteFault;
 pub use groups::group::{Group, GroupError, GroupHandle};
 pub use groups::hosted::{HostedInboxes, HostedPartition};

@@ -25,7 +25,7 @@ use crate::{
     writes::{cluster_client::ClusterClient, format_adoption, presence_client::PresenceClient},
 };
 use futures_util::future::BoxFuture;
-use rollcall_contracts::{ClaimEndListener, InboxRouteSink, PeerLinks};
+use rollcall_contracts::{ClaimEndListener, FeedRoutes, InboxRouteSink, LeaseGate, PeerLinks};
 use rollcall_types::{GroupId, NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::Semaphore;
@@ -218,9 +218,16 @@ impl Replication {
         let waiters: Arc<dyn FeedSink> = self.queries.waiters().clone();
         let sink: Arc<dyn FeedSink> = Arc::new(FanOutSink([&[waiters, self.feeds.clone()], sinks].concat()));
         for p in 0..self.groups.topology().partitions {
-            let follow =
-                follower::follow(Arc::clone(&self.groups), PartitionId(p), Arc::clone(&sink), self.stop.clone());
-            self.tasks.spawn(follow);
+            let follow = follower::follow(Arc::clone(&self.groups), PartitionId(p), Arc::clone(&sink));
+            self.tasks.spawn(run_until_stopped(self.stop.clone(), follow));
+        }
+    }
+
+    /// Lets the local replicas filter their feeds by `routes`, until shutdown. Otherwise they send all entries.
+    pub fn filter_feeds(&self, routes: Arc<dyn FeedRoutes>, lease: Arc<dyn LeaseGate>) {
+        for partition in (0..self.groups.topology().partitions).map(PartitionId) {
+            let filter = Arc::clone(&self.feeds).run_filter(partition, Arc::clone(&routes), Arc::clone(&lease));
+            self.tasks.spawn(run_until_stopped(self.stop.clone(), filter));
         }
     }
 

@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    feeds::follower::{decode_entry, encode_entry},
+    feeds::reads::{decode_entry, encode_entry},
     groups::network::SnapshotHeader,
     payload::{self, COMMAND_FORMAT_VERSION, FEED_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION},
     reads::presence_reads::{PartitionQuery, PartitionQueryResult, PartitionResponse, query_state},

@@ -166,6 +166,16 @@ impl FeedPosition {
     pub const fn end_of_entry(index: LogIndex) -> FeedPosition {
         FeedPosition { index, ordinal: u32::MAX }
     }
+
+    /// Returns the cursor from which a read starts at this position.
+    #[must_use]
+    pub const fn previous(self) -> FeedPosition {
+        match (self.index.0, self.ordinal) {
+            (0, 0) => self,
+            (index, 0) => FeedPosition::end_of_entry(LogIndex(index - 1)),
+            (_, ordinal) => FeedPosition { index: self.index, ordinal: ordinal - 1 },
+        }
+    }
 }
 
 impl fmt::Display for FeedPosition {

@@ -5,7 +5,7 @@
 
 use crate::{resources::Resources, sessions::Sessions};
 use parking_lot::Mutex;
-use rollcall_contracts::LeaseGate;
+use rollcall_contracts::{LeaseGate, PresenceStore};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::{ClientId, Epoch, PartitionId};
 use std::{
@@ -31,6 +31,7 @@ pub(crate) struct SessionFetchGuard {
 /// Tracks how far the feeds have delivered claims, and which sessions are being fetched.
 pub struct ClaimTracker {
     lease: Arc<dyn LeaseGate>,
+    store: Arc<dyn PresenceStore>,
     sessions: Arc<Sessions>,
     /// The epoch of the latest claim seen in each partition's feed; `None` before the first.
     latest_epochs: Mutex<BTreeMap<PartitionId, watch::Sender<Option<Epoch>>>>,
@@ -42,6 +43,7 @@ impl ClaimTracker {
     pub(crate) fn new(resources: &Resources, sessions: &Arc<Sessions>) -> Arc<Self> {
         Arc::new(ClaimTracker {
             lease: resources.lease.clone(),
+            store: resources.store.clone(),
             sessions: sessions.clone(),
             latest_epochs: Mutex::default(),
             fetching: Mutex::default(),
@@ -66,11 +68,19 @@ impl ClaimTracker {
         {
             session.record_later_claim(after, entry.epoch, serving);
         }
-        self.latest_epochs
-            .lock()
-            .entry(partition)
-            .or_default()
-            .send_modify(|last| *last = Some(entry.epoch).max(*last));
+        self.record_passed(partition, entry.epoch);
+    }
+
+    /// Records that the feed has delivered or skipped all claims up to this epoch.
+    pub fn record_passed(&self, partition: PartitionId, epoch: Epoch) {
+        self.latest_epochs.lock().entry(partition).or_default().send_modify(|last| *last = Some(epoch).max(*last));
+    }
+
+    /// Returns true while a persistent session is in this node's memory, or is moving there.
+    #[must_use]
+    pub fn needs_all_claims(&self) -> bool {
+        let is_fetching = !self.fetching.lock().is_empty();
+        is_fetching || self.sessions.has_persistent_in_memory()
     }
 
     /// Waits until the feed has delivered a claim that this process made. The caller sets the timeout.
@@ -88,6 +98,7 @@ impl ClaimTracker {
             if Instant::now() >= until {
                 return false;
             }
+            self.store.request_unfiltered_feeds();
             sleep(POLL_INTERVAL).await;
         }
         true
@@ -96,6 +107,7 @@ impl ClaimTracker {
     /// Records that this node has started to fetch the client's session for this claim.
     pub(crate) fn begin_fetch(self: &Arc<Self>, client_id: &ClientId, epoch: Epoch) -> SessionFetchGuard {
         self.fetching.lock().insert(client_id.clone(), epoch);
+        self.store.request_unfiltered_feeds();
         SessionFetchGuard { tracker: self.clone(), client_id: client_id.clone() }
     }
 }

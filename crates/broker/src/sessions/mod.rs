@@ -23,7 +23,11 @@ use rollcall_contracts::{Account, LeaseGate, SubscriptionChange};
 use rollcall_inbox::Operation;
 use rollcall_session::{AttachParams, ConnectRequest};
 use rollcall_types::{BootTime, ClientId, Incarnation};
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    net::IpAddr,
+    sync::Arc,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Maximum number of expired sessions that one periodic check ends. The next check continues with the rest.
@@ -54,6 +58,8 @@ pub struct Sessions {
     shared: Arc<SharedDispatcher>,
     /// In-memory sessions without a connection.
     pub(crate) detached: Arc<dyn SessionStore>,
+    /// The numbers of the persistent sessions without an inbox that have had a connection on this node.
+    persistent_in_memory: Mutex<HashSet<u64>>,
     /// Clients whose last connection has not yet proposed to detach from its inbox.
     detaching: Arc<Mutex<HashMap<ClientId, CancellationToken>>>,
 }
@@ -78,8 +84,19 @@ impl Sessions {
             limits: limits.clone(),
             shared: shared.clone(),
             detached,
+            persistent_in_memory: Mutex::default(),
             detaching: Arc::default(),
         })
+    }
+
+    fn has_persistent_in_memory(&self) -> bool {
+        self.detached.count() > 0 || !self.persistent_in_memory.lock().is_empty()
+    }
+
+    fn track_if_persistent(&self, session: &ClientSession, params: AttachParams) {
+        if params.session_expiry_s > 0 && !session.has_inbox() {
+            self.persistent_in_memory.lock().insert(session.number);
+        }
     }
 
     fn find_cached(&self, client_id: &ClientId) -> Option<Arc<ClientSession>> {
@@ -115,6 +132,7 @@ impl Sessions {
         let number = self.registry.next_number();
         let session = Arc::new(ClientSession::new(number, request.client_id, request.username));
         session.attach(connection, served, params, now);
+        self.track_if_persistent(&session, params);
         session.set_identity(request.identity);
         let held = self.registry.put_session(&session);
         let kept = self.detached.discard(&session.client_id).map(|kept| kept.0);
@@ -130,6 +148,7 @@ impl Sessions {
         if !session.attach(connection, served, terms, self.lease.now()) {
             return false;
         }
+        self.track_if_persistent(session, terms);
         let other = self.registry.put_session(session).filter(|other| other.number != session.number);
         self.detached.remove(&DetachedSession(session.clone()));
         drop(place);
@@ -192,6 +211,7 @@ impl Sessions {
     /// its subscriptions.
     pub(crate) fn unregister(&self, session: &Arc<ClientSession>) -> usize {
         self.detached.remove(&DetachedSession(session.clone()));
+        self.persistent_in_memory.lock().remove(&session.number);
         let subscriptions = self.subscriptions.remove_all(session);
         self.registry.remove_session(session);
         subscriptions
@@ -203,6 +223,7 @@ impl Sessions {
         for DetachedSession(session) in self.detached.take_expired(now, SWEEP_MAX) {
             // Skip a session that was resumed in the meantime.
             if let Some(orphans) = session.end_if_expired(now) {
+                self.persistent_in_memory.lock().remove(&session.number);
                 let subscriptions = self.subscriptions.remove_all(&session);
                 self.session_events.report_session_end(&session, subscriptions);
                 self.shared.redeliver_orphans(orphans);

@@ -336,13 +336,26 @@ fn version_1_read_point_encoding_is_stable() {
 
 #[test]
 fn version_1_feed_and_delivery_encoding_is_stable() {
-    let request = ReadFeedRequest { from_now: false, index: 70_000, ordinal: 2, limit: 1000, wait_ms: 500, format: 0 };
+    let request = ReadFeedRequest {
+        from_now: false,
+        index: 70_000,
+        ordinal: 2,
+        limit: 1000,
+        wait_ms: 500,
+        ..ReadFeedRequest::default()
+    };
     let now = ReadFeedRequest { from_now: true, ..ReadFeedRequest::default() };
     hold("read-feed-request", &[("from a cursor", request), ("from the end", now)]);
     hold("read-feed-request-format", &[("of a later format", ReadFeedRequest { format: 2, ..request })]);
     let entries = vec![blob("one"), blob("two")];
-    let reply = ReadFeedReply { entries, gap: false, last_index: 70_001, last_ordinal: 3 };
-    let gap = ReadFeedReply { entries: Vec::new(), gap: true, last_index: 70_001, last_ordinal: 3 };
+    let reply = ReadFeedReply { entries, gap: false, last_index: 70_001, last_ordinal: 3, ..ReadFeedReply::default() };
+    let gap = ReadFeedReply {
+        entries: Vec::new(),
+        gap: true,
+        last_index: 70_001,
+        last_ordinal: 3,
+        ..ReadFeedReply::default()
+    };
     hold("read-feed-reply", &[("two entries", reply), ("a gap", gap)]);
     let ended = ClaimEnded { client_id: "ü".to_owned(), epoch: 1 << 52, kind: 2 };
     hold("claim-ended", &[("a claim ended with its node", ended)]);

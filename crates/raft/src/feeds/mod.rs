@@ -1,14 +1,21 @@
 //! Serves the feeds of all partitions to readers on this node. Recent entries come from an in-memory window, older ones
 //! from the local replica or a peer. Readers can also request the quorum-confirmed end position of each feed.
 
+mod audience;
+mod filter;
+#[cfg(test)]
+mod filter_test;
 pub(crate) mod follower;
+mod index;
+pub(crate) mod reads;
 pub(crate) mod window;
 
 use crate::{
-    config::{CONFIRMATIONS_WAITING_MAX, FEED_CATCH_UP_TIMEOUT, FEED_RETRY_DELAY, FEED_WINDOW_ENTRIES},
+    config::{CONFIRMATIONS_WAITING_MAX, FEED_CATCH_UP_TIMEOUT, FEED_LINGER, FEED_RETRY_DELAY, FEED_WINDOW_ENTRIES},
     feed_sink::FeedSink,
     feeds::{
-        follower::{FeedRead, FeedReadLimits},
+        filter::FeedFilter,
+        reads::{FeedRead, FeedReadLimits},
         window::{FeedWindow, WindowRead},
     },
     groups::Groups,
@@ -17,9 +24,10 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_contracts::{FeedBatch, FeedError, FeedMetadata, PresenceFeeds, StatusError};
+use rollcall_contracts::{FeedBatch, FeedError, FeedMetadata, FeedRoutes, LeaseGate, PresenceFeeds, StatusError};
 use rollcall_presence::FeedEntry;
-use rollcall_types::{FeedPosition, NodeId, NodeName, PartitionId};
+use rollcall_proto::{ReadFeedReply, ReadFeedRequest};
+use rollcall_types::{Epoch, FeedPosition, NodeId, NodeName, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{
@@ -36,6 +44,7 @@ type ConfirmedPositions = Vec<Result<FeedPosition, StatusError>>;
 pub struct Feeds {
     groups: Arc<Groups>,
     windows: BTreeMap<PartitionId, Mutex<FeedWindow>>,
+    filters: BTreeMap<PartitionId, FeedFilter>,
     /// A counter that changes whenever new entries may be available.
     updates: watch::Sender<u64>,
     /// Sends requests to the task that confirms feed positions with a quorum.
@@ -52,9 +61,10 @@ impl Feeds {
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let partitions: Vec<_> = (0..groups.topology().partitions).map(PartitionId).collect();
         let windows = partitions.iter().map(|partition| (*partition, Mutex::default())).collect();
+        let filters = partitions.iter().map(|id| (*id, FeedFilter::new(Arc::clone(&groups), *id))).collect();
         let (confirm_requests, asked) = mpsc::channel(CONFIRMATIONS_WAITING_MAX);
         let run = confirm_in_batches(reads, partitions, asked);
-        (Feeds { groups, windows, updates: watch::Sender::new(0), confirm_requests, stop }, run)
+        (Feeds { groups, windows, filters, updates: watch::Sender::new(0), confirm_requests, stop }, run)
     }
 
     /// Returns up to `limit` entries after the cursor from the in-memory window, without contacting a replica. Returns
@@ -62,7 +72,7 @@ impl Feeds {
     #[must_use]
     pub fn read_cached(&self, partition: PartitionId, cursor: FeedPosition, limit: usize) -> Option<FeedRead> {
         match self.windows.get(&partition)?.lock().read_after(cursor, limit) {
-            WindowRead::Entries(entries, last) => Some(FeedRead { entries, gap: false, last }),
+            WindowRead::Entries(entries, last) => Some(FeedRead::unfiltered(entries, last)),
             WindowRead::BeforeWindow => None,
         }
     }
@@ -71,6 +81,33 @@ impl Feeds {
     #[must_use]
     pub fn cached_end(&self, partition: PartitionId) -> Option<FeedPosition> {
         self.windows.get(&partition)?.lock().end()
+    }
+
+    /// Indexes the entries of a partition's local replica by their readers, until the future is dropped.
+    pub(crate) async fn run_filter(
+        self: Arc<Self>,
+        partition: PartitionId,
+        routes: Arc<dyn FeedRoutes>,
+        lease: Arc<dyn LeaseGate>,
+    ) {
+        if let Some(filter) = self.filters.get(&partition) {
+            filter.run(&*routes, &*lease).await;
+        }
+    }
+
+    /// Serves a peer's feed read from the local replica.
+    pub(crate) async fn handle_peer_request(
+        &self,
+        partition: PartitionId,
+        request: &ReadFeedRequest,
+    ) -> Result<ReadFeedReply, String> {
+        let (cursor, limits, filter) = reads::decode_request(&self.groups, request);
+        let read = match (self.filters.get(&partition), filter, cursor) {
+            (Some(feed), Some(filter), Some(cursor)) => feed.read(filter, cursor, limits).await,
+            _ => reads::read_local(&self.groups, partition, cursor, limits, FEED_LINGER).await,
+        };
+        let read = read.ok_or_else(|| format!("partition {partition} has no replica on this node"))?;
+        reads::encode_reply(&read, request.format).map_err(|e| e.to_string())
     }
 
     fn update_window(&self, partition: PartitionId, change: impl FnOnce(&mut FeedWindow)) {
@@ -113,7 +150,7 @@ impl Feeds {
             return Ok(Some((entries, through)));
         }
         let patience = FeedReadLimits { max_entries: limit, max_wait: FEED_CATCH_UP_TIMEOUT };
-        match follower::read(&self.groups, partition, Some(cursor), patience).await {
+        match reads::read(&self.groups, partition, Some(cursor), patience).await {
             Some(read) if read.gap => Err(FeedError::Gone(partition)),
             Some(read) => Ok(Some((read.entries, read.last))),
             None => Ok(None),
@@ -158,6 +195,7 @@ impl PresenceFeeds for Feeds {
     async fn next(&self, after: &[FeedPosition], limit: usize, within: Duration) -> Result<FeedBatch, FeedError> {
         self.groups.check_queries_allowed().map_err(|_| FeedError::NotReady)?;
         let until = Instant::now() + within;
+        let _unfiltered = self.groups.feed_demands.all_unfiltered();
         let mut updates = self.updates.subscribe();
         let mut cursors = after.to_vec();
         loop {
@@ -212,6 +250,14 @@ impl FeedSink for Feeds {
 
     fn on_start(&self, partition: PartitionId, at: FeedPosition) {
         self.on_gap(partition, at);
+    }
+
+    fn on_skipped(&self, partition: PartitionId, through: FeedPosition, _: Option<Epoch>) {
+        self.update_window(partition, |window| {
+            window.reset();
+            window.advance_to(through);
+        });
+        self.wake_readers();
     }
 
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {

@@ -254,6 +254,7 @@ impl PresenceQueries for Queries {
         let until = Instant::now() + within;
         // Register before the first read, so that no later change is missed.
         let mut waiting = self.waiters.register(&client_id);
+        let _unfiltered = self.groups.feed_demands.unfiltered(self.groups.partition_of(&client_id));
         loop {
             let is_last = Instant::now() >= until;
             let answer = self.reader.status(client_id.clone()).await;

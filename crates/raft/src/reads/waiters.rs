@@ -1,13 +1,12 @@
 //! Wakes the queries that wait for a client's status to change. A wake-up only means that the query should read the
 //! status again.
 //!
-//! Every node follows the feed of every partition, from a local replica or from a peer, so a waiting query never has to
-//! poll.
+//! A node reads a partition's feed unfiltered while a query waits on it, so the query never has to poll.
 
 use crate::{feed_sink::FeedSink, groups::Groups};
 use parking_lot::Mutex;
 use rollcall_presence::{FeedEntry, Transition};
-use rollcall_types::{ClientId, FeedPosition, PartitionId};
+use rollcall_types::{ClientId, Epoch, FeedPosition, PartitionId};
 use std::{collections::HashMap, sync::Arc};
 use tokio::sync::watch;
 
@@ -85,6 +84,13 @@ impl FeedSink for Waiters {
         wake(&self.clients, |client_id| self.groups.partition_of(client_id) == partition);
     }
 
+    fn on_skipped(&self, partition: PartitionId, through: FeedPosition, _: Option<Epoch>) {
+        // This avoids a scan of the queries that wait on other partitions.
+        if self.groups.feed_demands.watch(partition).is_some_and(|demand| demand.borrow().is_unfiltered()) {
+            self.on_gap(partition, through);
+        }
+    }
+
     fn on_start(&self, partition: PartitionId, at: FeedPosition) {
         // Wake all queries that wait on this partition, because the feed will not deliver the changes from before its
         // start position.
@@ -106,6 +112,14 @@ impl FeedSink for FanOutSink {
 
     fn on_start(&self, partition: PartitionId, at: FeedPosition) {
         self.0.iter().for_each(|sink| sink.on_start(partition, at));
+    }
+
+    fn on_skipped(&self, partition: PartitionId, through: FeedPosition, passed_epoch: Option<Epoch>) {
+        self.0.iter().for_each(|sink| sink.on_skipped(partition, through, passed_epoch));
+    }
+
+    fn needs_all_entries(&self) -> bool {
+        self.0.iter().any(|sink| sink.needs_all_entries())
     }
 
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {

@@ -3,7 +3,6 @@
 use super::Replication;
 use crate::{
     config::{FORWARD_HOPS_MAX, READ_ATTEMPT_TIMEOUT},
-    feeds::follower,
     groups::{hosted::HostedInboxes, term_check},
     payload::{self, COMMAND_FORMAT_VERSION},
     reads::{displaced, wire},
@@ -96,7 +95,7 @@ impl Replication {
                 Kind::ReadFeed => {
                     let partition = GroupId(call.group).as_partition().ok_or("the cluster group has no feed")?;
                     let request = decode_request::<ReadFeedRequest>(call.payload)?;
-                    encode_response(&follower::handle_peer_request(&self.groups, partition, &request).await?)
+                    encode_response(&self.feeds.handle_peer_request(partition, &request).await?)
                 }
                 Kind::Status => encode_response(&self.statuses(decode_request::<StatusRequest>(call.payload)?).await?),
                 other => Err(format!("the replication layer does not handle {other:?} calls")),

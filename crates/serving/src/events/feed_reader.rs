@@ -2,14 +2,14 @@
 //! claims to local sessions, and delivers due wills to local subscribers. It also reports its read position to
 //! `feeds.rs`.
 
-use crate::events::{feeds::EventFeeds, ingest_batch::is_will_trigger};
+use crate::events::feeds::EventFeeds;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_broker::Broker;
 use rollcall_contracts::{ClaimEndListener as _, ClaimEndReason, mutants::Mutant};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedSink, Groups, Replication, payload::LIVENESS_FORMAT_VERSION};
-use rollcall_types::{DisconnectReason, FeedPosition, GroupId, NodeId, PartitionId};
+use rollcall_types::{DisconnectReason, Epoch, FeedPosition, GroupId, NodeId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::Notify,
@@ -67,7 +67,7 @@ impl FeedReader {
         };
         // While the cluster writes an older format version, every node delivers the will to its own subscribers.
         let next = next.filter(|_| self.groups.can_write_format(LIVENESS_FORMAT_VERSION));
-        match next.filter(|next| is_will_trigger(next, entry)).map(|claim| claim.owner) {
+        match next.filter(|next| next.triggered_will(entry)).map(|claim| claim.owner) {
             Some(owner) if owner.node == self.me => {
                 self.broker.wills.publish_after_takeover(&entry.client_id, owner.incarnation, message)
             }
@@ -125,6 +125,19 @@ impl FeedSink for FeedReader {
     fn on_start(&self, partition: PartitionId, at: FeedPosition) {
         self.broker.wills.record_unread(partition, at);
         self.events.record_reached(partition, at);
+    }
+
+    fn on_skipped(&self, partition: PartitionId, through: FeedPosition, passed_epoch: Option<Epoch>) {
+        self.deliver_held_will(partition, None);
+        self.broker.wills.record_unread(partition, through);
+        if let Some(epoch) = passed_epoch {
+            self.broker.claims.record_passed(partition, epoch);
+        }
+        self.events.record_skipped(partition, through);
+    }
+
+    fn needs_all_entries(&self) -> bool {
+        self.broker.claims.needs_all_claims()
     }
 
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {

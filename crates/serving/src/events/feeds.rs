@@ -48,6 +48,8 @@ struct FollowedRange {
     from: FeedPosition,
     /// The last position read (inclusive).
     reached: FeedPosition,
+    /// No event up to this position remains to be delivered.
+    skip_to: FeedPosition,
 }
 
 /// Lets a task observe how far this node has read one partition's feed.
@@ -118,12 +120,28 @@ impl EventFeeds {
         // Record the position first, so that delivery cannot skip past a position that is not recorded yet.
         self.progress.record_reached(partition, position);
         let Some(followed) = self.followed.get(&partition) else { return };
-        let from = followed.borrow().map(|followed| followed.from);
-        if from.is_none() && self.has_subscribers() {
+        let before = *followed.borrow();
+        if before.is_none() && self.has_subscribers() {
             // This feed was unavailable when the first clients subscribed, so they may have missed events.
             self.broker.events.report_gap(MissingEvents { partition, from: None, to: position });
         }
-        followed.send_replace(Some(FollowedRange { from: from.unwrap_or(position), reached: position }));
+        let (from, skip_to) = before.map_or((position, position), |before| (before.from, before.skip_to));
+        followed.send_replace(Some(FollowedRange { from, reached: position, skip_to }));
+    }
+
+    /// Records that the entries since the last recorded position had no subscribers here when they were committed.
+    /// Delivery skips them too, unless it is behind, so that a new subscriber does not receive old events.
+    pub(crate) fn record_skipped(&self, partition: PartitionId, through: FeedPosition) {
+        let delivered = self.progress.delivered(partition);
+        self.progress.record_reached(partition, through);
+        let Some(followed) = self.followed.get(&partition) else { return };
+        followed.send_modify(|range| {
+            let Some(range) = range else { return };
+            if delivered.max(range.skip_to) >= range.reached {
+                range.skip_to = through;
+            }
+            range.reached = through;
+        });
     }
 
     pub(crate) fn watch(&self, partition: PartitionId) -> Option<FeedWatch> {
@@ -158,14 +176,14 @@ impl EventFeeds {
 
     /// Delivers one partition's entries in log order, each exactly once.
     async fn follow(self: Arc<Self>, partition: PartitionId, mut followed: watch::Receiver<Option<FollowedRange>>) {
-        let mut read = None;
+        let mut cursor = FeedPosition::default();
         let mut patience = StallBudget::new(Instant::now());
         loop {
             // Read the position before checking for subscribers, so that a client that subscribes after the check
             // misses no later entry.
             let latest = *followed.borrow_and_update();
-            if let Some(FollowedRange { from, reached }) = latest {
-                let mut cursor = read.unwrap_or(from);
+            if let Some(FollowedRange { reached, skip_to, .. }) = latest {
+                cursor = cursor.max(skip_to);
                 if !self.has_subscribers() {
                     // Never move the cursor back: delivery can be ahead of the node's main feed reader, and entries
                     // must not be delivered twice.
@@ -176,7 +194,6 @@ impl EventFeeds {
                     cursor = self.deliver_next_batch(partition, cursor, &mut patience).await;
                     self.progress.record_delivered(partition, cursor);
                 }
-                read = Some(cursor);
             }
             if followed.changed().await.is_err() {
                 return;
@@ -197,7 +214,7 @@ impl EventFeeds {
         from: FeedPosition,
         patience: &mut StallBudget,
     ) -> FeedPosition {
-        let Some(FeedRead { entries, gap, last }) = read_feed(&self.groups, partition, from).await else {
+        let Some(FeedRead { entries, gap, last, .. }) = read_feed(&self.groups, partition, from).await else {
             tokio::time::sleep(RETRY_DELAY).await;
             return from;
         };

@@ -34,7 +34,7 @@ impl<'a> IngestBatch<'a> {
                 Transition::WillDue(_) if entry.position == read.last => return portion,
                 Transition::WillDue(will) => {
                     let next = read.entries.get(place + 1).map(Arc::as_ref);
-                    if will.message.qos != QoS::AtMostOnce && !next.is_some_and(|next| is_will_trigger(next, entry)) {
+                    if will.message.qos != QoS::AtMostOnce && !next.is_some_and(|next| next.triggered_will(entry)) {
                         bytes += will_bytes(&will.message);
                         portion.entries.push(entry);
                     }
@@ -47,14 +47,6 @@ impl<'a> IngestBatch<'a> {
         }
         IngestBatch { through: read.last, ..portion }
     }
-}
-
-/// Returns true if `next` is the claim that triggered the will. That claim's node then publishes the will as an
-/// ordinary message.
-pub(crate) fn is_will_trigger(next: &FeedEntry, will: &FeedEntry) -> bool {
-    next.transition == Transition::Connected
-        && next.client_id == will.client_id
-        && next.position.index == will.position.index
 }
 
 fn will_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
@@ -97,7 +89,7 @@ mod tests {
                 facts: None,
             })
         });
-        let read = FeedRead { entries: entries.collect(), gap: false, last: at(last) };
+        let read = FeedRead::unfiltered(entries.collect(), at(last));
         let IngestBatch { entries, through } = IngestBatch::from_read(&read, at(0));
         (entries.iter().map(|entry| entry.position.ordinal).collect(), through.ordinal)
     }

@@ -11,7 +11,7 @@ use rollcall_broker::{Broker, Events, Wills};
 use rollcall_contracts::{ClientEvent, EventKind, EventsGap, InboxLog as _, MissingEvents};
 use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, InboxState, Ingest, IngestSource, Outcome, Publish, Query};
 use rollcall_presence::{FeedEntry, Transition};
-use rollcall_raft::{FeedRead, Replication, read_feed};
+use rollcall_raft::{FeedRead, Replication, is_filterable, read_feed, read_feed_for_inboxes, until_filterable};
 use rollcall_types::{ClusterTime, FeedPosition, GroupId, InboxGroup, PartitionId};
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::{
@@ -36,6 +36,7 @@ pub(crate) struct FeedIngester {
     broker: Arc<Broker>,
     group: InboxGroup,
     term: u64,
+    started_at: Instant,
     in_flight: Semaphore,
 }
 
@@ -62,7 +63,14 @@ impl TopicInterest {
 
 impl FeedIngester {
     pub(crate) fn new(replication: Arc<Replication>, broker: Arc<Broker>, group: InboxGroup, term: u64) -> Self {
-        FeedIngester { replication, broker, group, term, in_flight: Semaphore::new(INGEST_CONCURRENCY) }
+        FeedIngester {
+            replication,
+            broker,
+            group,
+            term,
+            started_at: Instant::now(),
+            in_flight: Semaphore::new(INGEST_CONCURRENCY),
+        }
     }
 
     /// Copies wills and client events from one feed into the inbox group, until the future is dropped.
@@ -82,18 +90,24 @@ impl FeedIngester {
         let mut cursor = bookmark;
         let mut move_by = None;
         loop {
+            let poll_until = self.is_filtered(partition).then(|| move_by.unwrap_or_else(|| self.next_commit_time()));
             let has_more = match move_by {
+                _ if poll_until.is_some() => true,
                 Some(due) => timeout_at(due, feed.wait_until_past(cursor)).await.is_ok(),
-                None => feed.wait_until_past(cursor).await.map(|()| true)?,
+                None => tokio::select! {
+                    biased;
+                    past = feed.wait_until_past(cursor) => past.map(|()| true)?,
+                    () = until_filterable(self.replication.groups(), partition) => continue,
+                },
             };
             let mut take = empty_ingest(partition, Some(bookmark), cursor);
             if has_more {
-                let Some((read, through)) = self.read_next_batch(partition, cursor, &mut take).await else {
+                let Some((read, through)) = self.read_next_batch(partition, cursor, poll_until, &mut take).await else {
                     sleep(RETRY_DELAY).await;
                     continue;
                 };
-                if read.gap || !read.entries.is_empty() {
-                    move_by.get_or_insert_with(|| Instant::now() + OFFSET_COMMIT_DELAY);
+                if read.gap || !read.entries.is_empty() || read.passed_epoch.is_some() {
+                    move_by.get_or_insert_with(|| poll_until.unwrap_or_else(|| self.next_commit_time()));
                 }
                 cursor = through;
                 take.source = IngestSource::Feed { partition, after: Some(bookmark), through };
@@ -111,6 +125,45 @@ impl FeedIngester {
                 continue;
             }
             (bookmark, move_by) = (cursor, None);
+        }
+    }
+
+    /// Returns true if the node may skip entries of this feed, so that the group must poll a replica itself.
+    fn is_filtered(&self, partition: PartitionId) -> bool {
+        is_filterable(self.replication.groups(), partition)
+    }
+
+    /// With filtered feeds, all offsets are due at the same times, so that the leader merges them into few log entries.
+    fn next_commit_time(&self) -> Instant {
+        let now = Instant::now();
+        if !self.replication.groups().scale_out().filtered_feeds() {
+            return now + OFFSET_COMMIT_DELAY;
+        }
+        let phase = (now - self.started_at).as_nanos() % OFFSET_COMMIT_DELAY.as_nanos();
+        now + OFFSET_COMMIT_DELAY - Duration::from_nanos(u64::try_from(phase).unwrap_or(0))
+    }
+
+    async fn read(
+        &self,
+        partition: PartitionId,
+        cursor: FeedPosition,
+        poll_until: Option<Instant>,
+    ) -> Option<FeedRead> {
+        let groups = self.replication.groups();
+        match poll_until {
+            // The claims of the group's own clients may end their sessions.
+            Some(_) if InboxGroup::for_partition(partition) == self.group => read_feed(groups, partition, cursor).await,
+            Some(until) => {
+                // The request rounds the wait down to milliseconds.
+                let wait = until.saturating_duration_since(Instant::now()) + Duration::from_millis(1);
+                read_feed_for_inboxes(groups, partition, self.group, cursor, wait).await
+            }
+            None => match self.replication.feeds().read_cached(partition, cursor, BATCH_ENTRIES_MAX) {
+                // Use the cached read only if it has no entries or extends past its first entry, because a will cannot
+                // be processed without the entry after it.
+                Some(read) if read.entries.first().is_none_or(|first| first.position < read.last) => Some(read),
+                _ => read_feed(groups, partition, cursor).await,
+            },
         }
     }
 
@@ -132,14 +185,10 @@ impl FeedIngester {
         &self,
         partition: PartitionId,
         cursor: FeedPosition,
+        poll_until: Option<Instant>,
         take: &mut Ingest,
     ) -> Option<(FeedRead, FeedPosition)> {
-        let read = match self.replication.feeds().read_cached(partition, cursor, BATCH_ENTRIES_MAX) {
-            // Use the cached read only if it has no entries or extends past its first entry, because a will cannot be
-            // processed without the entry after it.
-            Some(read) if read.entries.first().is_none_or(|first| first.position < read.last) => read,
-            _ => read_feed(self.replication.groups(), partition, cursor).await?,
-        };
+        let read = self.read(partition, cursor, poll_until).await?;
         let IngestBatch { entries, through } = IngestBatch::from_read(&read, cursor);
         if read.gap {
             let topic = EventsGap::TOPIC;
@@ -157,7 +206,8 @@ impl FeedIngester {
         } else {
             self.fill(take, partition, entries).await?;
         }
-        (through > cursor).then_some((read, through))
+        let is_idle_poll = poll_until.is_some() && read.entries.is_empty();
+        (through > cursor || is_idle_poll).then_some((read, through))
     }
 
     async fn fill(&self, take: &mut Ingest, partition: PartitionId, entries: Vec<&FeedEntry>) -> Option<()> {

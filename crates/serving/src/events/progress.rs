@@ -55,6 +55,10 @@ impl EventDeliveryProgress {
         self.advance(partition, |mark| &mut mark.delivered, at);
     }
 
+    pub(crate) fn delivered(&self, partition: PartitionId) -> FeedPosition {
+        self.partitions.lock().get(&partition).map(|mark| mark.delivered).unwrap_or_default()
+    }
+
     fn advance(
         &self,
         partition: PartitionId,

@@ -16,7 +16,7 @@ use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, ROUTE_DIG
 use rollcall_presence::FeedEntry;
 use rollcall_raft::FeedSink;
 use rollcall_serving::{EventDeliveryProgress, Listeners, Member, MemberConfig, ServingLoop};
-use rollcall_types::{FeedPosition, NodeId, PartitionId};
+use rollcall_types::{Epoch, FeedPosition, NodeId, PartitionId};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -49,6 +49,7 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
     let forwarder =
         Arc::new(Forwarder::new(boot.me, boot.links.clone(), broker.shared_strategy, Vec::new(), inbox_routes));
     replication.follow_inbox_routes(forwarder.routes());
+    replication.filter_feeds(forwarder.clone(), gate.clone());
     let broker = Broker::new(
         BrokerConfig { node_name: boot.founder().name.0.clone(), ..broker },
         Dependencies {
@@ -113,6 +114,10 @@ impl FeedSink for Witness {
 
     fn on_gap(&self, partition: PartitionId, until: FeedPosition) {
         self.on_start(partition, until);
+    }
+
+    fn on_skipped(&self, partition: PartitionId, through: FeedPosition, _: Option<Epoch>) {
+        self.on_start(partition, through);
     }
 
     fn on_start(&self, partition: PartitionId, at: FeedPosition) {

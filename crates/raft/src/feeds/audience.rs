@@ -1,0 +1,48 @@
+//! Decides which nodes and inbox groups need a feed entry.
+
+use rollcall_contracts::{EventKind, FeedRoutes, LeaseGate, mutants::Mutant};
+use rollcall_presence::{FeedEntry, Transition};
+use rollcall_types::{Destination, DisconnectReason};
+use std::{cell::LazyCell, sync::Arc};
+
+/// Returns the readers of each of the first `count` entries, which must be consecutive. Returns `None` if this node may
+/// lack an acknowledged subscription, because SUBACKs wait only for nodes that hold a lease.
+pub(super) fn readers_of(
+    entries: &[Arc<FeedEntry>],
+    count: usize,
+    routes: &dyn FeedRoutes,
+    lease: &dyn LeaseGate,
+) -> Option<Vec<Vec<Destination>>> {
+    if Mutant::FeedFilteredWithoutLease.is_on() {
+        return Some(match_entries(entries, count, routes));
+    }
+    let incarnation = lease.serving().filter(|incarnation| routes.are_complete(*incarnation))?;
+    let readers = match_entries(entries, count, routes);
+    // The process may have been suspended since the first check.
+    lease.may_serve(incarnation).then_some(readers)
+}
+
+fn match_entries(entries: &[Arc<FeedEntry>], count: usize, routes: &dyn FeedRoutes) -> Vec<Vec<Destination>> {
+    let connected = LazyCell::new(|| routes.event_readers(EventKind::Connected));
+    let disconnected = LazyCell::new(|| routes.event_readers(EventKind::Disconnected));
+    let readers = |(at, entry): (usize, &Arc<FeedEntry>)| {
+        let (subscribers, concerns_owner): (&Vec<_>, _) = match &entry.transition {
+            Transition::WillDue(will) => {
+                return match entries.get(at + 1).filter(|next| next.triggered_will(entry)) {
+                    Some(claim) => vec![Destination::Peer(claim.owner.node)],
+                    None => routes.will_readers(&entry.client_id, &will.message),
+                };
+            }
+            Transition::Connected => (&*connected, entries[..at].last().is_some_and(|will| entry.triggered_will(will))),
+            Transition::Disconnected(reason) => (&*disconnected, is_revocation(*reason)),
+        };
+        subscribers.iter().copied().chain(concerns_owner.then_some(Destination::Peer(entry.owner.node))).collect()
+    };
+    entries.iter().take(count).enumerate().map(readers).collect()
+}
+
+/// Returns true if the claim was not ended by its owner, which must therefore close the connection.
+pub(super) fn is_revocation(reason: DisconnectReason) -> bool {
+    use DisconnectReason::{Discarded, Kicked, NodeLost, Takeovered};
+    matches!(reason, Takeovered | Discarded | Kicked | NodeLost)
+}
