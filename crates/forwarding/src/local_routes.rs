@@ -201,3 +201,73 @@ fn encode_route(route: rollcall_routing::Route) -> Route {
 fn encode_item(item: Item) -> Bytes {
     Bytes::from(StreamItem { item: Some(item), publisher: Bytes::new() }.encode_to_vec())
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn pattern() -> IdPattern {
+        IdPattern::of("1", "d/1").unwrap()
+    }
+
+    fn set_members(routes: &mut LocalRoutes, me: u64, peer: u64) {
+        routes.set_live(Incarnation(me), &[(NodeId(2), Incarnation(peer))].into());
+        routes.outdate_acks();
+    }
+
+    fn acknowledge(routes: &mut LocalRoutes) {
+        routes.record_acknowledged(routes.unacknowledged_version().unwrap());
+    }
+
+    #[test]
+    fn a_pattern_stays_acknowledged_until_it_widens_or_this_node_restarts() {
+        let mut routes = LocalRoutes::default();
+        let is_acknowledged = |routes: &LocalRoutes| routes.is_acknowledged("d/1", Some(&pattern()));
+        set_members(&mut routes, 1, 1);
+        routes.add_folded("d/1", &pattern(), true);
+        assert!(!is_acknowledged(&routes));
+        acknowledge(&mut routes);
+        routes.add("unrelated", false);
+        set_members(&mut routes, 1, 2);
+        assert!(is_acknowledged(&routes) && !routes.is_acknowledged("unrelated", None));
+
+        routes.add_folded("d/2", &pattern(), false);
+        assert!(!is_acknowledged(&routes), "the peer still forwards only QoS 0");
+        acknowledge(&mut routes);
+        routes.remove_folded("d/2", &pattern(), false);
+        assert!(is_acknowledged(&routes));
+
+        routes.remove_folded("d/1", &pattern(), true);
+        routes.add_folded("d/1", &pattern(), true);
+        assert!(!is_acknowledged(&routes), "the peer may have applied only the withdrawal");
+        acknowledge(&mut routes);
+        set_members(&mut routes, 2, 2);
+        assert!(!is_acknowledged(&routes));
+        acknowledge(&mut routes);
+        assert!(is_acknowledged(&routes));
+    }
+
+    #[test]
+    fn a_pattern_is_announced_once_and_listed_as_its_filters() {
+        let mut routes = LocalRoutes::default();
+        let announced = ["d/1", "d/3"].map(|filter| routes.add_folded(filter, &pattern(), false).is_some());
+        assert_eq!(announced, [true, false]);
+        routes.add("d/1", false);
+        routes.add("d/2", false);
+        assert_eq!(routes.routes_after("", "", 2), [("d/1".to_owned(), 2), ("d/2".to_owned(), 1)]);
+        assert_eq!(routes.routes_after("", "d/2", 2), [("d/3".to_owned(), 1)]);
+        let withdrawn = ["d/1", "d/3"].map(|filter| routes.remove_folded(filter, &pattern(), false).is_some());
+        assert_eq!(withdrawn, [false, true]);
+    }
+
+    #[test]
+    fn a_summary_takes_precedence_over_a_pattern() {
+        let mut routes = LocalRoutes::new(vec!["d/+".to_owned()]);
+        set_members(&mut routes, 1, 1);
+        routes.add("d/2", false);
+        acknowledge(&mut routes);
+        assert_eq!(routes.add_folded("d/1", &pattern(), false), None);
+        assert!(routes.is_acknowledged("d/1", Some(&pattern())));
+    }
+}

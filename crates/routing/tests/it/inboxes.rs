@@ -6,12 +6,12 @@ use rollcall_types::{Destination, InboxGroup, Incarnation, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-const PEER: NodeId = NodeId(2);
+pub(crate) const PEER: NodeId = NodeId(2);
 const SHARED: &str = "$share/g/a";
 const INBOXES: Destination = Destination::Inboxes(InboxGroup(2));
 
 /// A peer's routes, and what another node knows of them.
-fn pair() -> (OwnRoutes, PeerRoutes) {
+pub(crate) fn pair() -> (OwnRoutes, PeerRoutes) {
     let (mut own, mut routes) = (OwnRoutes::new(), PeerRoutes::new());
     own.begin_empty(Incarnation(1));
     routes.set_peers(&[(PEER, Some(Incarnation(1)))].into());

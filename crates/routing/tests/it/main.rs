@@ -3,6 +3,7 @@
 
 mod conditions;
 mod inboxes;
+mod patterns;
 mod routes;
 mod shared;
 

@@ -4,6 +4,7 @@ pub(crate) mod announcing;
 pub(crate) mod data_plane;
 pub(crate) mod events;
 pub(crate) mod filtering;
+pub(crate) mod folding;
 pub(crate) mod inbox_group;
 pub(crate) mod inboxes;
 pub(crate) mod point_to_point;
