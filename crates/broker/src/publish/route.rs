@@ -16,7 +16,7 @@ use crate::{
         unrouted::{Turn, Unrouted},
     },
 };
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks, mutants::Mutant};
 use rollcall_routing::PatternMatch;
 use rollcall_session::PublishOutcome;
@@ -87,6 +87,27 @@ impl Publisher {
         if_complete(fields, spread).map(|spread| self.route_as_planned(from, fields, spread, turn))
     }
 
+    /// Returns a future if a recipient's node may still deliver the will of the publisher's previous connection.
+    fn wait_for_previous_wills<O: Origin>(
+        &self,
+        from: &O,
+        topic: &str,
+        spread: &FanOut,
+    ) -> Option<BoxFuture<'static, bool>> {
+        let guard = from.connection()?.will_guard()?;
+        let mut nodes: Vec<_> = spread.peers.iter().map(|(node, _)| *node).collect();
+        if !spread.inboxes.is_empty() {
+            // A session that reads this message from its inbox receives a QoS 0 will from its node.
+            nodes.extend(
+                guard
+                    .qos_0_topics()
+                    .into_iter()
+                    .flat_map(|will| self.peers.will_recipients(will, from.client_id()).nodes),
+            );
+        }
+        guard.wait_for(topic, nodes)
+    }
+
     /// If the queue to a peer or an inbox group is full, this first waits for capacity, which slows the publisher down.
     fn route_as_planned<O: Origin>(
         self: &Arc<Self>,
@@ -96,6 +117,9 @@ impl Publisher {
         turn: Option<&Turn>,
     ) -> PublishProgress {
         let message = fields.message();
+        if let Some(flushed) = self.wait_for_previous_wills(from, &message.topic, &spread) {
+            return Unrouted::new(self, from, message).route_after_wills(flushed, turn.cloned());
+        }
         let mut spread = spread.with_publisher(from.client_id());
         if from.is_source() {
             // Every node recognizes a source by this hash, which the plan has only for shared subscriptions.
@@ -172,7 +196,8 @@ impl Publisher {
                 Some(backpressure) => self.accept_after_backpressure(backpressure, matched, from.incarnation()),
             };
         }
-        let mut queued = self.peers.clone().publish(message.clone(), spread);
+        let guard = from.connection().and_then(|connection| connection.will_guard());
+        let mut queued = self.peers.clone().publish_guarded(message.clone(), spread, guard);
         let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
         let here = LocalResult { matched, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
         // Another node can still reject the message. A source then repeats it, so its next one must not be sent yet.

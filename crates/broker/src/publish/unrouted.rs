@@ -9,9 +9,10 @@ use crate::{
     locations::{Locations, PendingLocations},
     publish::{Publisher, origin::Origin},
 };
+use futures_util::future::BoxFuture;
 use rollcall_contracts::{CapacityWait, MessageFields};
 use rollcall_inbox::counted_bytes;
-use rollcall_session::PublishOutcome;
+use rollcall_session::{CloseReason, PublishOutcome};
 use rollcall_types::{Message, QoS, QueuePolicy};
 use std::{
     collections::HashSet,
@@ -120,6 +121,25 @@ impl<O: Origin> Unrouted<O> {
                 }
                 _ => PublishProgress::Complete(PublishOutcome::Failed),
             }
+        })
+    }
+
+    /// Routes the message again once its recipients have the publisher's previous wills. After a timeout, it closes the
+    /// connection, so that no retry follows the client's later messages.
+    pub(super) fn route_after_wills(self, flushed: BoxFuture<'static, bool>, turn: Option<Turn>) -> PublishProgress {
+        preparing(async move {
+            if !flushed.await {
+                if let Some(connection) = self.from.connection() {
+                    connection.has_abandoned_publish.store(true, Ordering::Relaxed);
+                    connection.request_close(CloseReason::NodeLost);
+                }
+                return PublishProgress::Complete(PublishOutcome::Failed);
+            }
+            let turn = match turn {
+                Some(turn) => turn,
+                None => Turn { locations: self.begin_lookups().finish().await, is_queued: false },
+            };
+            self.route(turn).await
         })
     }
 

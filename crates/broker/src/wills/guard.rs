@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::{WillGuard, mutants::Mutant};
 use rollcall_presence::{ClaimHistory, RECENT_WILL_MS};
-use rollcall_types::{ClientId, FeedPosition, NodeId, PartitionId};
+use rollcall_types::{ClientId, FeedPosition, NodeId, PartitionId, QoS};
 use std::{
     sync::{
         Arc,
@@ -83,6 +83,10 @@ impl WillGuard for FlushGuard {
             self.has_expired.store(true, Ordering::Relaxed);
         }
         !self.has_expired.load(Ordering::Relaxed)
+    }
+
+    fn qos_0_topics(&self) -> Vec<&str> {
+        self.history.wills.iter().filter(|will| will.qos == QoS::AtMostOnce).map(|will| will.topic.as_str()).collect()
     }
 
     fn wait_for(self: Arc<Self>, topic: &str, nodes: Vec<NodeId>) -> Option<BoxFuture<'static, bool>> {

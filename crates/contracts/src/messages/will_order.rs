@@ -20,6 +20,9 @@ pub trait WillGuard: Send + Sync + 'static {
     /// Returns false once the guard has expired.
     fn is_active(&self) -> bool;
 
+    /// Returns the topics of the wills that bypass the inboxes.
+    fn qos_0_topics(&self) -> Vec<&str>;
+
     /// Returns a future if a message on this topic must wait before it is sent to these nodes. If its result is false,
     /// the message must not be sent to them.
     fn wait_for(self: Arc<Self>, topic: &str, nodes: Vec<NodeId>) -> Option<BoxFuture<'static, bool>>;
