@@ -31,6 +31,8 @@ mod stored_cluster_test;
 mod stored_retained_test;
 #[cfg(test)]
 mod stored_test;
+#[cfg(test)]
+mod stored_watches_test;
 mod writes;
 
 pub use backup::offline_replica::load_offline_replica;

@@ -17,5 +17,6 @@ mod sessions;
 mod snapshots;
 mod stored;
 mod transcripts;
+mod watches;
 mod wills;
 mod world;

@@ -67,10 +67,12 @@ impl World {
 
 pub(crate) fn round_trip(state: &PartitionState) -> PartitionState {
     let bytes = postcard::to_allocvec(&(state, state.session_epochs())).unwrap();
-    match postcard::from_bytes::<(PartitionState, _)>(&bytes).unwrap() {
+    let mut restored = match postcard::from_bytes::<(PartitionState, _)>(&bytes).unwrap() {
         (state, Some(sessions)) => state.with_session_epochs(sessions).unwrap(),
         (state, None) => state,
-    }
+    };
+    restored.set_watches(state.watches().clone());
+    restored
 }
 
 pub(crate) fn owner(node: u64, incarnation: u64) -> Owner {
