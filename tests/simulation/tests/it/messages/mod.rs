@@ -2,3 +2,5 @@
 
 mod forwarding;
 mod inbox_patterns;
+mod lookups;
+mod watches;
