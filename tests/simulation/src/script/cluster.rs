@@ -7,10 +7,10 @@ use crate::{
     },
     script::{Check, Setup, ensure},
     world::{
-        Pending, Setting, World,
+        Pending, Setting, WITHOUT_INBOXES, World,
         journal::Journal,
         network::Cut,
-        node::Node,
+        node::{Boot, Node},
         rules::{Action, Calls, Rule},
     },
 };
@@ -41,11 +41,18 @@ impl Cluster {
     /// Returns when all nodes are ready.
     #[must_use]
     pub fn start(setup: Setup) -> Cluster {
-        let Setup { seed, nodes, holders, partitions, replicas, lease_ms, groups, broker } = setup;
-        let (snapshot_every, has_inboxes) =
-            (groups.entries_per_snapshot, groups.format_version_max >= INBOX_FORMAT_VERSION);
+        let Setup { seed, nodes, holders, partitions, replicas, lease_ms, groups, broker, old_format_node } = setup;
+        let (snapshot_every, has_inboxes) = (
+            groups.entries_per_snapshot,
+            groups.format_version_max >= INBOX_FORMAT_VERSION && old_format_node.is_none(),
+        );
         let setting = Setting { seed, nodes, partitions, holders, replicas, snapshot_every, lease_ms, groups };
-        let program = move |boot| Box::pin(program::run(boot, None, broker.clone())) as _;
+        let program = move |mut boot: Boot| {
+            if old_format_node == Some(boot.me.0) && boot.number == 1 {
+                boot.common.config.format_version_max = WITHOUT_INBOXES;
+            }
+            Box::pin(program::run(boot, None, broker.clone())) as _
+        };
         let world = World::running(&setting, Journal::default(), Arc::new(program));
         let mut cluster = Cluster { world, sessions: Mutex::default() };
         cluster.until("all nodes are ready", |cluster| {

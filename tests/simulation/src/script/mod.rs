@@ -27,12 +27,24 @@ pub struct Setup {
     pub lease_ms: u32,
     pub groups: GroupsConfig,
     pub broker: BrokerConfig,
+    /// This node keeps the cluster at a format without inbox groups until it is restarted.
+    pub old_format_node: Option<u64>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
         let (groups, broker) = Default::default();
-        Setup { seed: 0, nodes: 5, holders: 3, partitions: 1, replicas: 3, lease_ms: 5000, groups, broker }
+        Setup {
+            seed: 0,
+            nodes: 5,
+            holders: 3,
+            partitions: 1,
+            replicas: 3,
+            lease_ms: 5000,
+            groups,
+            broker,
+            old_format_node: None,
+        }
     }
 }
 
