@@ -3,7 +3,7 @@
 use crate::SourceLimits;
 use async_trait::async_trait;
 use rollcall_broker::Broker;
-use rollcall_raft::Replication;
+use rollcall_raft::{Opaque, Replication};
 use rollcall_resources::{CompiledResource, HistoryKind, RuleKind, SinkKind, SourceKind};
 use rollcall_types::{FeedPosition, PartitionId};
 use std::{
@@ -33,7 +33,7 @@ pub trait CatchUp: Send + Sync + 'static {
 pub struct Integration {
     pub(crate) config: IntegrationConfig,
     pub(crate) replication: Arc<Replication>,
-    pub(crate) broker: Arc<Broker>,
+    pub(crate) broker: Opaque<Arc<Broker>>,
     pub(crate) catch_up: Arc<dyn CatchUp>,
     pub(crate) sinks: CompiledResource<SinkKind>,
     pub(crate) sources: CompiledResource<SourceKind>,

@@ -6,7 +6,7 @@ use crate::{
     shared::{CHECK_INTERVAL, CatchUp, Integration, IntegrationConfig},
 };
 use rollcall_broker::Broker;
-use rollcall_raft::Replication;
+use rollcall_raft::{Opaque, Replication};
 use rollcall_resources::ResourceCatalog;
 use rollcall_types::{FeedPosition, InboxGroup, PartitionId};
 use std::{
@@ -62,7 +62,7 @@ impl Integration {
         Integration {
             config,
             replication,
-            broker,
+            broker: Opaque::new(broker),
             catch_up,
             sinks,
             sources,

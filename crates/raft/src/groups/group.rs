@@ -8,6 +8,7 @@ use crate::{
         stores::{SavedTerm, StartRaft},
         violations::Violations,
     },
+    opaque::Opaque,
     replica::{Replica, ReplicatedState, machine::ReplicaStateMachine},
 };
 use futures_util::future::BoxFuture;
@@ -36,7 +37,7 @@ const LEADER_CHANGE_MS_MAX: u64 = 1_000;
 pub struct GroupHandle {
     pub(crate) id: GroupId,
     pub(crate) me: NodeId,
-    pub(crate) raft: Raft<TypeConfig, ReplicaStateMachine>,
+    pub(crate) raft: Opaque<Raft<TypeConfig, ReplicaStateMachine>>,
     pub(crate) log: Arc<dyn SavedTerm>,
     pub(crate) outbound: Arc<OutboundState>,
     pub(crate) clock: Arc<GroupClock>,
@@ -138,7 +139,7 @@ impl<S: ReplicatedState> Group<S> {
         let handle = Arc::new(GroupHandle {
             id,
             me,
-            raft,
+            raft: Opaque::new(raft),
             log,
             outbound,
             clock,
