@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_contracts::{
     DeliveryTarget, FanOut, InboxRouteProgress, LocalDeliveryOutcome, NodeDelivery, PeerCall, PeerHandler,
-    PeerPublisher as _, PendingAcks, RouteAnnouncer as _, RoutePropagation, UnservedGroup,
+    PeerPublisher as _, PendingAcks, RouteAnnouncer as _, RoutePropagation, UnservedGroup, WillGuard,
 };
 use rollcall_mesh::{HelloSource, IncomingStreams, Mesh, MeshConfig};
 use rollcall_routing::IgnoreConditions;
@@ -228,6 +228,41 @@ async fn a_peer_that_subscribes_while_a_message_is_queued_receives_it() {
     assert_eq!(nodes[1].came(), [("a".to_owned(), NodeDelivery::plain())]);
     let all = FanOut { routes_version: None, ..decided };
     assert_eq!(nodes[0].forwarder.clone().publish(message("a"), all).await.nodes, 0, "this is all");
+}
+
+/// Lets messages pass once the token is cancelled.
+struct FlushedLater(CancellationToken);
+
+impl WillGuard for FlushedLater {
+    fn is_active(&self) -> bool {
+        true
+    }
+
+    fn qos_0_topics(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
+    fn wait_for(self: Arc<Self>, _: &str, _: Vec<NodeId>) -> Option<RoutePropagation> {
+        Some(Box::pin(async move {
+            self.0.cancelled().await;
+            true
+        }))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_subscribes_while_a_message_is_queued_must_pass_the_will_guard() {
+    let (nodes, flushed) = (cluster(2).await, CancellationToken::new());
+    let planned = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0, &IgnoreConditions);
+    nodes[1].announces("a").await;
+    let guard = Arc::new(FlushedLater(flushed.clone()));
+    let mut queued = nodes[0].forwarder.clone().publish_guarded(message("a"), planned, Some(guard));
+    assert!(futures_util::poll!(&mut queued).is_pending());
+    within(nodes[0].forwarder.flush(nodes[1].id)).await;
+    assert_eq!(nodes[1].came(), []);
+    flushed.cancel();
+    within(within(queued).await.acks).await;
+    assert_eq!(nodes[1].came().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,14 +2,14 @@
 
 use crate::{
     messages::inbox_group::{FakeInboxes, node_with, subscribe_in_inbox},
-    pair::Pair,
+    pair::{OLD, Pair},
     world::{World, arrived, id, message_at, request},
 };
-use rollcall_broker::BrokerConfig;
+use rollcall_broker::{BrokerConfig, Extensions, HeldClaim};
 use rollcall_contracts::{DeliveryTarget, FanOut, InboxLog, LeaseGate, NodeDelivery};
 use rollcall_inbox::{Operation, Publish, Recipients};
-use rollcall_presence::{FeedEntry, ReplacedClaim, Transition};
-use rollcall_session::ConnectRequest;
+use rollcall_presence::{ClaimHistory, FeedEntry, PreviousWill, ReplacedClaim, Transition};
+use rollcall_session::{ConnectRequest, PublishOutcome};
 use rollcall_types::{
     ClusterTime, Destination, Epoch, FeedPosition, InboxGroup, Incarnation, LogIndex, NodeId, Owner, PartitionId, QoS,
     Will,
@@ -158,4 +158,40 @@ async fn the_marker_of_a_qos_0_will_is_rejected_until_an_earlier_barrier_has_its
     assert!(is_rejected("second", QoS::AtMostOnce));
     arrived(watcher.connection(), 1).await;
     assert!(!is_rejected("second", QoS::AtMostOnce));
+}
+
+/// Connects with filtered feeds, while the other node is silent.
+async fn connect_with(history: ClaimHistory) -> (Pair, HeldClaim) {
+    let filtered = Extensions::default();
+    filtered.scale_out.set_filtered_feeds(true);
+    let (pair, _held) = Pair::extended(&[], true, Extensions::default(), filtered).await;
+    pair.new.store.has_feed.store(true, Ordering::SeqCst);
+    *pair.new.store.history.lock().unwrap() = Some(history);
+    pair.new.broker.wills.record_progress(PartitionId(0), FeedPosition::end_of_entry(POSITION.index));
+    let held = pair.new.connect("plug").await;
+    (pair, held)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_will_that_the_claim_could_not_list_is_awaited_on_all_nodes() {
+    for unlisted_through in [None, Some(POSITION)] {
+        let (_pair, held) = connect_with(ClaimHistory { unlisted_through, ..ClaimHistory::default() }).await;
+        assert_eq!(held.will_wait("status").is_some(), unlisted_through.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_later_recipient_delays_other_topics_once_and_fails_the_wills_topic() {
+    let qos = QoS::AtLeastOnce;
+    let will = PreviousWill { position: POSITION, topic: "status".into(), qos, publisher: None, is_recent: true };
+    let (pair, held) = connect_with(ClaimHistory { wills: vec![will], ..ClaimHistory::default() }).await;
+    assert!(held.will_wait("status").is_none());
+    let peers = vec![(OLD, NodeDelivery::plain())];
+    *pair.new.peers.spread.lock().unwrap() = Some(FanOut { peers, ..FanOut::local_only() });
+    for (topic, seconds, fails) in [("telemetry", 10, false), ("telemetry", 0, false), ("status", 30, true)] {
+        let start = tokio::time::Instant::now();
+        let outcome =
+            pair.new.broker.publisher.publish(held.connection(), &message_at(topic, qos), None).outcome().await;
+        assert_eq!((start.elapsed().as_secs(), outcome == PublishOutcome::Failed), (seconds, fails), "{topic}");
+    }
 }

@@ -6,6 +6,7 @@
 mod exhaustive;
 mod feed;
 mod forgetting;
+mod history;
 mod last_transitions;
 mod memory;
 mod naive;

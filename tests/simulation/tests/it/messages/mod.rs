@@ -5,3 +5,4 @@ mod forwarding;
 mod inbox_patterns;
 mod lookups;
 mod watches;
+mod will_order;

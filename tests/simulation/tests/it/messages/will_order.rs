@@ -1,0 +1,170 @@
+//! A will precedes the messages of the client's next connection, although only the nodes that need it are awaited.
+
+use rollcall_contracts::mutants::Mutant;
+use rollcall_proto::Kind;
+use rollcall_test_simulation::script::{Calls, Check, Client, Cluster, Connect, Rule, Setup, catches, ensure, passes};
+use rollcall_types::QoS;
+
+const DEVICE: &str = "plug-17";
+const STATUS: &str = "devices/plug-17/status";
+const ALL_STATUSES: &str = "devices/+/status";
+const QOS: QoS = QoS::AtLeastOnce;
+
+fn device() -> Connect {
+    Connect::clean(DEVICE).retained_will(STATUS, "offline", QOS)
+}
+
+fn watch(c: &mut Cluster, node: u64, filter: &str) -> Client {
+    let watcher = c.connect(node, Connect::clean("watcher"));
+    c.subscribe(&watcher, filter, QOS);
+    watcher
+}
+
+fn hold_feed(c: &mut Cluster, node: u64) -> Rule {
+    c.hold(Calls::of(Kind::ReadFeed).from(node).replies())
+}
+
+/// Leaves node 4 with an unread will, and without a route for it.
+fn delay_will_without_route(c: &mut Cluster, device: Connect) -> Rule {
+    let earlier = watch(c, 4, ALL_STATUSES);
+    let rule = hold_feed(c, 4);
+    c.connect(1, device).abort();
+    c.run(100);
+    earlier.disconnect();
+    c.run(200);
+    rule
+}
+
+fn lose_device(c: &mut Cluster, node: u64) {
+    c.connect(node, device()).abort();
+    c.run(100);
+}
+
+fn reconnect_during(c: &mut Cluster, rule: Rule, node: u64, connect: Connect) {
+    c.begin_connect(node, connect).publish_retained(STATUS, "online", QOS);
+    c.run(300);
+    c.release(rule);
+}
+
+#[test]
+fn a_connection_without_a_will_waits_for_the_will_that_its_claim_reports() {
+    catches(Mutant::ReportedWillsIgnored, Setup::default(), |c: &mut Cluster| {
+        let watcher = watch(c, 4, ALL_STATUSES);
+        let rule = hold_feed(c, 4);
+        lose_device(c, 1);
+        reconnect_during(c, rule, 5, Connect::clean(DEVICE));
+        c.expect_payloads(&watcher, &["offline", "online"])
+    });
+}
+
+#[test]
+fn a_connack_waits_for_a_lagging_node_with_a_subscriber() {
+    catches(Mutant::WillRecipientsNotFlushed, Setup::default(), |c: &mut Cluster| {
+        let watcher = watch(c, 4, ALL_STATUSES);
+        let rule = hold_feed(c, 4);
+        lose_device(c, 1);
+        let next = c.begin_connect(5, device());
+        c.run(300);
+        ensure(!next.has_connack(), "the CONNACK preceded the will")?;
+        c.release(rule);
+        c.within(200, "the CONNACK", |_| next.has_connack())?;
+        c.expect_payloads(&watcher, &["offline"])
+    });
+}
+
+#[test]
+fn a_second_takeover_waits_for_the_node_that_publishes_the_first_will() {
+    catches(Mutant::WillPublisherNotFlushed, Setup::default(), |c: &mut Cluster| {
+        let watcher = watch(c, 2, ALL_STATUSES);
+        c.connect(1, device());
+        let rule = hold_feed(c, 4);
+        c.begin_connect(4, Connect::clean(DEVICE));
+        c.run(100);
+        reconnect_during(c, rule, 5, device());
+        c.expect_payloads(&watcher, &["offline", "online"])
+    });
+}
+
+#[test]
+fn a_reconnect_waits_until_the_leader_has_dispatched_the_will_to_a_shared_subscription() {
+    catches(Mutant::WillPublisherNotFlushed, Setup::default(), |c: &mut Cluster| {
+        let (member, leader) = (watch(c, 4, "$share/g/devices/+/status"), c.leader(0));
+        let rule = c.hold(Calls::of(Kind::Stream).from(leader).to(4));
+        lose_device(c, 5);
+        reconnect_during(c, rule, 5, device());
+        c.expect_payloads(&member, &["offline", "online"])
+    });
+}
+
+#[test]
+fn a_frozen_bystander_delays_no_connack_or_retained_publish_and_receives_no_client_id() {
+    catches(Mutant::WillFlushedOnAllNodes, Setup::default(), |c: &mut Cluster| {
+        c.fold(5, "devices/{id}/#");
+        let watcher = c.connect(2, Connect::persistent("watcher"));
+        c.subscribe(&watcher, ALL_STATUSES, QOS);
+        c.run(1200);
+        let calls = c.count(Calls::any().to(5).containing(DEVICE));
+        let replies = c.count(Calls::any().from(5).replies().containing(DEVICE));
+        c.freeze(5);
+        lose_device(c, 1);
+        // The second connection is a takeover.
+        for node in [4, 3] {
+            let online = c.begin_connect(node, device()).publish_retained(STATUS, "online", QOS);
+            c.within(250, "the CONNACK and the PUBACK", |_| online.is_acked())?;
+        }
+        c.thaw(5);
+        c.run(1200);
+        ensure(c.matched(calls) + c.matched(replies) == 0, "the bystander received the client id")?;
+        c.expect_payloads(&watcher, &["offline", "online", "offline", "online"])
+    });
+}
+
+/// A subscription that is younger than the will need not receive it.
+fn ends_online(c: &mut Cluster, watcher: &Client) -> Check {
+    c.run(2000);
+    let payloads = watcher.payloads();
+    ensure(payloads == ["online"] || payloads == ["offline", "online"], format!("received {payloads:?}"))
+}
+
+#[test]
+fn a_lagging_node_that_subscribes_after_the_connack_delivers_the_will_first() {
+    catches(Mutant::LaterRecipientsNotFlushed, Setup::default(), |c: &mut Cluster| {
+        let rule = delay_will_without_route(c, Connect::clean(DEVICE).will(STATUS, "offline", QOS));
+        let next = c.connect(5, device());
+        // The SUBSCRIBE stops waiting for the feed after its timeout.
+        let watcher = watch(c, 4, ALL_STATUSES);
+        next.publish(STATUS, "online", QOS);
+        c.run(300);
+        c.release(rule);
+        ends_online(c, &watcher)
+    });
+}
+
+#[test]
+fn an_old_will_does_not_follow_the_retained_message_that_replaced_it() {
+    catches(Mutant::SubscribesBehindFeed, Setup::default(), |c: &mut Cluster| {
+        let rule = delay_will_without_route(c, device());
+        let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
+        c.until("the PUBACK", |_| online.is_acked());
+        let watcher = c.connect(4, Connect::clean("watcher"));
+        watcher.subscribe(ALL_STATUSES, QOS);
+        c.run(300);
+        c.release(rule);
+        ends_online(c, &watcher)
+    });
+}
+
+#[test]
+fn a_log_entry_without_feed_entries_does_not_delay_a_suback() {
+    passes(Setup::default(), |c: &mut Cluster| {
+        c.run(1200);
+        for node in 1..=4 {
+            let client = c.connect(node, Connect::clean(&format!("app-{node}")));
+            let stored = client.publish_retained(STATUS, "online", QOS);
+            c.until("the PUBACK", |_| stored.is_acked());
+            let subscribed = client.subscribe(ALL_STATUSES, QOS);
+            c.within(250, "the SUBACK", |_| subscribed.is_acked())?;
+        }
+        Ok(())
+    });
+}
