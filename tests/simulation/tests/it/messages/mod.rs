@@ -4,5 +4,6 @@ mod filtered_feeds;
 mod forwarding;
 mod inbox_patterns;
 mod lookups;
+mod pattern_routes;
 mod watches;
 mod will_order;
