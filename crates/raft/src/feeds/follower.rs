@@ -5,7 +5,7 @@
 //! currently needs all of them.
 
 use crate::{
-    config::RETRY_DELAY,
+    config::{FEED_LINGER, RETRY_DELAY},
     feed_sink::FeedSink,
     feeds::reads::{self, CATCH_UP_LIMITS, FOLLOWER_LIMITS, FeedRead, ReadFilter, is_filterable},
     groups::{Groups, feed_demand::FeedDemand},
@@ -64,10 +64,32 @@ impl Follower {
             }
             self.is_filtered = false;
         }
-        let read = reads::read(&self.groups, self.partition, cursor, FOLLOWER_LIMITS).await?;
+        let (groups, partition) = (Arc::clone(&self.groups), self.partition);
+        let read = tokio::select! {
+            biased;
+            read = reads::read(&groups, partition, cursor, FOLLOWER_LIMITS) => read?,
+            Some(read) = self.read_when_awaited(cursor) => read,
+        };
         // A consumer that has left may still need the backlog.
         self.is_filtered = read.is_at_end() && self.may_filter();
         Some(read)
+    }
+
+    /// Reads once a position is awaited. A log entry that adds nothing to the feed does not end an unfiltered poll.
+    async fn read_when_awaited(&mut self, cursor: Option<FeedPosition>) -> Option<FeedRead> {
+        let cursor = cursor.filter(|_| self.groups.scale_out().has_filtered_feeds())?;
+        while self.awaited_index(cursor).is_none() {
+            self.demand.changed().await.ok()?;
+        }
+        let local = self.groups.readable_replica_of(self.partition).map(|hosted| hosted.replica().watch());
+        match local {
+            Some(mut applied) => {
+                applied.wait_for(|at| FeedPosition::end_of_entry(LogIndex(at.index)) > cursor).await.ok()?;
+            }
+            // This limits the number of abandoned polls at the replica.
+            None => tokio::time::sleep(FEED_LINGER).await,
+        }
+        reads::read(&self.groups, self.partition, Some(cursor), CATCH_UP_LIMITS).await
     }
 
     async fn read_filtered(&mut self, cursor: FeedPosition) -> Option<FeedRead> {
