@@ -7,27 +7,22 @@
 use crate::{
     feed_routes,
     local_routes::LocalRoutes,
-    remote_routes::{MemberLiveness, RemoteRoutes},
+    remote_routes::MemberLiveness,
+    routes::Routes,
     stream_items::{EncodedMessage, failed_groups, is_rejection},
 };
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rollcall_contracts::{
-    EnqueueFuture, EventKind, FanOut, FeedRoutes, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks,
-    PeerPublisher, PendingAcks, RouteAnnouncer, RoutePropagation, UnservedGroup, WillGuard, WillRecipients,
-    mutants::Mutant,
+    EnqueueFuture, EventKind, FanOut, FeedRoutes, InboxRouteProgress, NodeDelivery, PeerAcks, PeerPublisher,
+    PendingAcks, RouteAnnouncer, RoutePropagation, UnservedGroup, WillGuard, WillRecipients, mutants::Mutant,
 };
-use rollcall_mesh::{EnqueueError, ItemOutcome, OutgoingStreams, PendingReceipt, StreamInitializer, StreamTransport};
-use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
-use rollcall_routing::{ConditionCheck, PatternMatch, RouteMatches, Strategy};
+use rollcall_mesh::{EnqueueError, OutgoingStreams, PendingReceipt, StreamTransport};
+use rollcall_routing::{ConditionCheck, PatternMatch, Strategy};
 use rollcall_types::{ClientId, Destination, IdPattern, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::watch;
@@ -36,9 +31,6 @@ use tokio_util::sync::CancellationToken;
 /// How often this node sends a digest of its routes, which the peers compare with their copies.
 pub const ROUTE_DIGEST_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum number of inbox routes updated per write lock, because the lock blocks publishers.
-const ROUTES_PER_LOCK: usize = 128;
-
 /// Forwards this node's publishes to the nodes with matching subscribers, and announces this node's routes.
 pub struct Forwarder {
     streams: OutgoingStreams,
@@ -46,90 +38,6 @@ pub struct Forwarder {
     inboxes: Arc<dyn InboxRouteProgress>,
     ready_incarnation: watch::Sender<Incarnation>,
     me: NodeId,
-}
-
-/// The local and remote routes. Lock order: `own` before `remote`.
-#[derive(Default)]
-pub struct Routes {
-    local: Mutex<LocalRoutes>,
-    remote: RwLock<RemoteRoutes>,
-    /// Incremented whenever a peer announces routes.
-    version: AtomicU64,
-}
-
-impl Routes {
-    fn new(strategy: Strategy, summaries: Vec<String>) -> Self {
-        let (local, remote) = (LocalRoutes::new(summaries), RemoteRoutes::new(strategy));
-        Routes { local: Mutex::new(local), remote: RwLock::new(remote), version: AtomicU64::default() }
-    }
-
-    fn version(&self) -> u64 {
-        self.version.load(Ordering::SeqCst)
-    }
-
-    pub(crate) fn apply_change(&self, from: NodeId, change: RouteChange) -> ItemOutcome {
-        self.update_remote(|remote| remote.apply_change(from, change))
-    }
-
-    pub(crate) fn apply_snapshot_part(&self, from: NodeId, part: RoutesPart) -> ItemOutcome {
-        self.update_remote(|remote| remote.apply_snapshot_part(from, part))
-    }
-
-    /// Compares a peer's route digest with the local copy of its routes.
-    pub(crate) fn check_digest(&self, from: NodeId, digest: RoutesDigest) -> ItemOutcome {
-        self.remote.write().check_digest(from, digest)
-    }
-
-    /// Finds the routes that match a message and whose conditions it passes, and passes them to `plan`. Returns `None`
-    /// if `narrow` rejects a pattern match, or if `check` is incomplete.
-    fn plan(
-        &self,
-        topic: &str,
-        qos: QoS,
-        check: &dyn ConditionCheck,
-        narrow: impl Fn(&mut PatternMatch) -> bool,
-        plan: impl FnOnce(&RemoteRoutes, RouteMatches) -> FanOut,
-    ) -> Option<FanOut> {
-        // Read the version before the routes, so that a concurrent change triggers a second lookup.
-        let routes_version = Some(self.version());
-        let mut remote = self.remote.read();
-        let mut matches = remote.unresolved_routes(topic, qos);
-        matches.patterns.iter_mut().all(narrow).then_some(())?;
-        matches.include_all_announcers();
-        if matches.has_conditions() {
-            // Parsing a large payload must not block route updates, and with them all other publishers.
-            RwLockReadGuard::unlocked(&mut remote, || matches.apply_conditions(check));
-            if check.is_incomplete() {
-                return None;
-            }
-        }
-        Some(FanOut { routes_version, ..plan(&remote, matches) })
-    }
-
-    fn update_remote(&self, update: impl FnOnce(&mut RemoteRoutes) -> ItemOutcome) -> ItemOutcome {
-        let mut remote = self.remote.write();
-        let taken = update(&mut remote);
-        self.version.fetch_add(1, Ordering::SeqCst);
-        taken
-    }
-}
-
-impl InboxRouteSink for Routes {
-    fn set_inbox_routes(&self, group: InboxGroup, routes: &[rollcall_inbox::Route]) {
-        for routes in routes.chunks(ROUTES_PER_LOCK) {
-            self.remote.write().set_inbox_routes(group, routes);
-        }
-    }
-
-    fn set_inbox_index(&self, group: InboxGroup, index: LogIndex) {
-        self.remote.write().set_inbox_index(group, index);
-    }
-}
-
-impl StreamInitializer for Routes {
-    fn initial_items(&self, to: NodeId) -> Vec<Bytes> {
-        self.local.lock().snapshot_parts(to)
-    }
 }
 
 impl Forwarder {

@@ -17,11 +17,13 @@ mod receiver;
 mod remote_routes;
 #[cfg(test)]
 mod remote_routes_test;
+mod routes;
 mod session_calls;
 mod stream_items;
 
-pub use forwarder::{Forwarder, ROUTE_DIGEST_INTERVAL, Routes};
+pub use forwarder::{Forwarder, ROUTE_DIGEST_INTERVAL};
 pub use owner_calls::{MeshOwnerLinks, handle_keep_alive_change, handle_point_to_point};
 pub use receiver::StreamReceiver;
 pub use remote_routes::MemberLiveness;
+pub use routes::Routes;
 pub use session_calls::MeshSessionLinks;

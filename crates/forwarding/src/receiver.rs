@@ -1,6 +1,6 @@
 //! Handles the stream items from other nodes: messages for local subscribers, and route announcements.
 
-use crate::{forwarder::Routes, stream_items};
+use crate::{routes::Routes, stream_items};
 use bytes::Bytes;
 use metrics::{Counter, counter};
 use prost::Message as _;

@@ -1,0 +1,98 @@
+//! The route table that the publishers, the stream receiver and the inbox route followers share.
+
+use crate::{local_routes::LocalRoutes, remote_routes::RemoteRoutes};
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use rollcall_contracts::{FanOut, InboxRouteSink};
+use rollcall_mesh::{ItemOutcome, StreamInitializer};
+use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
+use rollcall_routing::{ConditionCheck, PatternMatch, RouteMatches, Strategy};
+use rollcall_types::{InboxGroup, LogIndex, NodeId, QoS};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The maximum number of inbox routes updated per write lock, because the lock blocks publishers.
+const ROUTES_PER_LOCK: usize = 128;
+
+/// The local and remote routes. Lock order: `local` before `remote`.
+#[derive(Default)]
+pub struct Routes {
+    pub(crate) local: Mutex<LocalRoutes>,
+    pub(crate) remote: RwLock<RemoteRoutes>,
+    /// Incremented whenever a peer announces routes.
+    version: AtomicU64,
+}
+
+impl Routes {
+    pub(crate) fn new(strategy: Strategy, summaries: Vec<String>) -> Self {
+        let (local, remote) = (LocalRoutes::new(summaries), RemoteRoutes::new(strategy));
+        Routes { local: Mutex::new(local), remote: RwLock::new(remote), version: AtomicU64::default() }
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn apply_change(&self, from: NodeId, change: RouteChange) -> ItemOutcome {
+        self.update_remote(|remote| remote.apply_change(from, change))
+    }
+
+    pub(crate) fn apply_snapshot_part(&self, from: NodeId, part: RoutesPart) -> ItemOutcome {
+        self.update_remote(|remote| remote.apply_snapshot_part(from, part))
+    }
+
+    /// Compares a peer's route digest with the local copy of its routes.
+    pub(crate) fn check_digest(&self, from: NodeId, digest: RoutesDigest) -> ItemOutcome {
+        self.remote.write().check_digest(from, digest)
+    }
+
+    /// Finds the routes that match a message and whose conditions it passes, and passes them to `plan`. Returns `None`
+    /// if `narrow` rejects a pattern match, or if `check` is incomplete.
+    pub(crate) fn plan(
+        &self,
+        topic: &str,
+        qos: QoS,
+        check: &dyn ConditionCheck,
+        narrow: impl Fn(&mut PatternMatch) -> bool,
+        plan: impl FnOnce(&RemoteRoutes, RouteMatches) -> FanOut,
+    ) -> Option<FanOut> {
+        // Read the version before the routes, so that a concurrent change triggers a second lookup.
+        let routes_version = Some(self.version());
+        let mut remote = self.remote.read();
+        let mut matches = remote.unresolved_routes(topic, qos);
+        matches.patterns.iter_mut().all(narrow).then_some(())?;
+        matches.include_all_announcers();
+        if matches.has_conditions() {
+            // Parsing a large payload must not block route updates, and with them all other publishers.
+            RwLockReadGuard::unlocked(&mut remote, || matches.apply_conditions(check));
+            if check.is_incomplete() {
+                return None;
+            }
+        }
+        Some(FanOut { routes_version, ..plan(&remote, matches) })
+    }
+
+    fn update_remote(&self, update: impl FnOnce(&mut RemoteRoutes) -> ItemOutcome) -> ItemOutcome {
+        let mut remote = self.remote.write();
+        let taken = update(&mut remote);
+        self.version.fetch_add(1, Ordering::SeqCst);
+        taken
+    }
+}
+
+impl InboxRouteSink for Routes {
+    fn set_inbox_routes(&self, group: InboxGroup, routes: &[rollcall_inbox::Route]) {
+        for routes in routes.chunks(ROUTES_PER_LOCK) {
+            self.remote.write().set_inbox_routes(group, routes);
+        }
+    }
+
+    fn set_inbox_index(&self, group: InboxGroup, index: LogIndex) {
+        self.remote.write().set_inbox_index(group, index);
+    }
+}
+
+impl StreamInitializer for Routes {
+    fn initial_items(&self, to: NodeId) -> Vec<Bytes> {
+        self.local.lock().snapshot_parts(to)
+    }
+}
