@@ -6,6 +6,7 @@ use crate::{
     events::{
         feed_reader::FeedReader, feeds::EventFeeds, inbox_leaders::ingest_feeds, progress::EventDeliveryProgress,
     },
+    reconcile::FeedHealth,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -25,7 +26,6 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The number of log entries by which a replica may lag and still count as caught up.
@@ -66,7 +66,7 @@ pub struct Member {
     pub(crate) quota: Arc<dyn QuotaShare>,
     pub(crate) leases: LeaseManager,
     pub(crate) events: Arc<EventFeeds>,
-    pub(crate) reconcile: Arc<Notify>,
+    pub(crate) feed_health: Arc<FeedHealth>,
     pub(crate) is_serving: AtomicBool,
     /// The error from the last attempt to open the listeners, if it failed.
     pub(crate) listen_error: Mutex<Option<String>>,
@@ -87,7 +87,7 @@ impl Member {
         Arc::new(Member {
             leases: LeaseManager::new(Arc::clone(&replication), config.lease, config.rates, config.capacities),
             events: Arc::new(EventFeeds::new(Arc::clone(&broker), Arc::clone(replication.groups()), marks)),
-            reconcile: Arc::default(),
+            feed_health: Arc::default(),
             is_serving: AtomicBool::new(false),
             listen_error: Mutex::default(),
             replication,
@@ -106,7 +106,7 @@ impl Member {
             me: groups.me(),
             groups,
             broker: Arc::clone(&self.broker),
-            reconcile: Arc::clone(&self.reconcile),
+            health: Arc::clone(&self.feed_health),
             events: Arc::clone(&self.events),
             held_wills: Mutex::default(),
         })

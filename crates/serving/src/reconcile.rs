@@ -3,10 +3,12 @@
 //! linearizably, so a lagging replica never disconnects a healthy client.
 //!
 //! The feeds and the releases normally keep both sides equal, so a round checks only a fixed number of sockets and
-//! records, and the mismatches of the previous round. It checks everything after a gap in a feed, after a release that
-//! could not be queued, and after a repair. Scans run outside the async runtime's threads and lock a partition briefly.
+//! records, and the mismatches of the previous round. It checks everything while a feed cannot be read, and after a gap
+//! in a feed, a release that could not be queued, or a repair. Scans run outside the async runtime's threads and lock a
+//! partition briefly.
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rollcall_broker::{Broker, ReconcileReport, Reconciler};
 use rollcall_contracts::PresenceStore as _;
 use rollcall_raft::{Replication, run_blocking};
@@ -16,7 +18,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 
 /// How many times per lease duration the node compares its sockets with its claims.
 const ROUNDS_PER_LEASE: u32 = 2;
@@ -24,6 +26,30 @@ const ROUNDS_PER_LEASE: u32 = 2;
 const QUERY_CONCURRENCY: usize = 256;
 /// The number of records read per lock. This bounds the delay for applying a new log entry.
 const SCAN_BATCH: usize = 1_000;
+/// Even an idle feed completes a read every second.
+const FEED_STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Shows whether the feeds may have failed to report the end of a claim.
+#[derive(Default)]
+pub(crate) struct FeedHealth {
+    gap: Notify,
+    last_reads: Mutex<BTreeMap<PartitionId, Instant>>,
+}
+
+impl FeedHealth {
+    pub(crate) fn record_gap(&self) {
+        self.gap.notify_one();
+    }
+
+    pub(crate) fn record_read(&self, partition: PartitionId) {
+        self.last_reads.lock().insert(partition, Instant::now());
+    }
+
+    fn is_stalled(&self, partitions: u16, now: Instant) -> bool {
+        let last_reads = self.last_reads.lock();
+        last_reads.len() < usize::from(partitions) || last_reads.values().any(|at| *at + FEED_STALL_TIMEOUT <= now)
+    }
+}
 
 /// The work that one round may do, in addition to the mismatches of the previous round.
 #[derive(Clone, Copy)]
@@ -40,14 +66,13 @@ impl Budget {
     const FULL: Budget = Budget { sockets: usize::MAX, remote_sockets: usize::MAX, records: usize::MAX };
 }
 
-/// Compares this node's sockets with its claims and repairs differences, until the future is dropped. Checks everything
-/// when `feed_gap` is notified.
+/// Compares this node's sockets with its claims and repairs differences, until the future is dropped.
 pub(crate) async fn run(
     replication: Arc<Replication>,
     broker: Arc<Broker>,
     owner: Owner,
     lease: Duration,
-    feed_gap: Arc<Notify>,
+    feeds: Arc<FeedHealth>,
 ) {
     let reconciler = Arc::clone(&broker.reconciler);
     let mut sweep = Sweep { replication, reconciler, owner, unchecked: Vec::new(), cursors: BTreeMap::new() };
@@ -55,10 +80,11 @@ pub(crate) async fn run(
     loop {
         tokio::select! {
             biased;
-            () = feed_gap.notified() => is_full = true,
+            () = feeds.gap.notified() => is_full = true,
             () = tokio::time::sleep(lease / ROUNDS_PER_LEASE) => {}
         }
         is_full |= sweep.replication.presence().retry_releases();
+        is_full |= feeds.is_stalled(sweep.replication.groups().topology().partitions, Instant::now());
         if is_full {
             sweep.unchecked.clear();
             sweep.cursors.clear();
@@ -186,6 +212,16 @@ mod tests {
 
     fn clients(count: usize) -> Vec<ClientId> {
         (0..count).map(|n| ClientId::new(&n.to_string()).unwrap()).collect()
+    }
+
+    #[test]
+    fn the_feeds_are_stalled_unless_every_partition_was_read_recently() {
+        let (feeds, start) = (FeedHealth::default(), Instant::now());
+        feeds.record_read(PartitionId(0));
+        assert!(feeds.is_stalled(2, start));
+        feeds.record_read(PartitionId(1));
+        assert!(!feeds.is_stalled(2, start));
+        assert!(feeds.is_stalled(2, Instant::now() + FEED_STALL_TIMEOUT));
     }
 
     #[test]

@@ -336,7 +336,7 @@ impl<'a> ServingLoop<'a> {
             Arc::clone(&self.member.broker),
             owner,
             Duration::from_millis(self.member.gate.terms().lease_ms()),
-            Arc::clone(&self.member.reconcile),
+            Arc::clone(&self.member.feed_health),
         );
         // The lease is renewed during a drain too, because the remaining clients are still served.
         let (end, drain) = tokio::select! {

@@ -2,7 +2,7 @@
 //! claims to local sessions, and delivers due wills to local subscribers. It also reports its read position to
 //! `feeds.rs`.
 
-use crate::events::feeds::EventFeeds;
+use crate::{events::feeds::EventFeeds, reconcile::FeedHealth};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_broker::Broker;
@@ -11,10 +11,7 @@ use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedSink, Groups, Replication, payload::LIVENESS_FORMAT_VERSION};
 use rollcall_types::{DisconnectReason, Epoch, FeedPosition, GroupId, NodeId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::{
-    sync::Notify,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 /// A partition without a quorum delays the start of serving by this long.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,8 +37,7 @@ pub(crate) struct FeedReader {
     pub(crate) me: NodeId,
     pub(crate) broker: Arc<Broker>,
     pub(crate) groups: Arc<Groups>,
-    /// Notified when feed entries were missed, to trigger a comparison of this node's sockets with its claims.
-    pub(crate) reconcile: Arc<Notify>,
+    pub(crate) health: Arc<FeedHealth>,
     pub(crate) events: Arc<EventFeeds>,
     /// For each partition, a due will that was the last entry in a batch of feed entries. It is held back until the
     /// next entry shows which node must publish it.
@@ -117,7 +113,7 @@ impl FeedSink for FeedReader {
 
     fn on_gap(&self, partition: PartitionId, until: FeedPosition) {
         tracing::warn!(%partition, "missed part of the feed; reconciling sockets and claims");
-        self.reconcile.notify_one();
+        self.health.record_gap();
         self.broker.wills.record_unread(partition, until);
         self.events.record_reached(partition, until);
     }
@@ -141,6 +137,7 @@ impl FeedSink for FeedReader {
     }
 
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {
+        self.health.record_read(partition);
         // Once the feed has moved past the log entry of a held-back will, no claim that triggered the will can follow,
         // so deliver the will.
         let is_over = self.held_wills.lock().get(&partition).is_some_and(|held| position > held.position);
