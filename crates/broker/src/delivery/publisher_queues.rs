@@ -1,24 +1,35 @@
 //! Runs the waiting work of each publisher in order and in the background, so that it delays no other publisher.
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rollcall_types::ClientId;
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{HashMap, HashSet, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
 use tokio_util::{
-    sync::{CancellationToken, WaitForCancellationFutureOwned},
+    sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned},
     task::TaskTracker,
 };
 
-/// The memory of the task that runs one job.
-const TASK_BYTES: usize = 2_048;
+/// The memory of one job, without its message.
+const JOB_BYTES: usize = 2_048;
+/// After this many jobs, the thread's other tasks may run.
+const JOBS_PER_TURN: usize = 256;
+
+struct Job {
+    work: BoxFuture<'static, ()>,
+    bytes: usize,
+    _done: DropGuard,
+}
 
 #[derive(Default)]
 struct Queue {
+    /// Excludes the running job.
+    waiting: VecDeque<Job>,
     bytes: usize,
     /// The numbers of the sessions that the jobs deliver to.
     sessions: HashSet<u64>,
@@ -66,34 +77,44 @@ impl PublisherQueues {
         (bytes, sessions): (usize, HashSet<u64>),
         job: impl Future<Output = ()> + Send + 'static,
     ) {
-        let (bytes, done) = (bytes + TASK_BYTES, CancellationToken::new());
-        let previous = {
-            let mut queues = self.queues.lock();
-            let queue = queues.entry(publisher.clone()).or_default();
-            let previous = Some(std::mem::replace(&mut queue.last_done, done.clone())).filter(|_| queue.bytes > 0);
-            queue.bytes += bytes;
-            queue.sessions.extend(sessions);
-            self.total_bytes.fetch_add(bytes, Ordering::AcqRel);
-            previous
-        };
-        let this = self.clone();
-        self.tasks.spawn(async move {
-            let _done = done.drop_guard();
-            if let Some(previous) = previous {
-                previous.cancelled().await;
-            }
-            job.await;
-            this.release(&publisher, bytes);
-        });
+        let done = CancellationToken::new();
+        let job = Job { work: Box::pin(job), bytes: bytes + JOB_BYTES, _done: done.clone().drop_guard() };
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(publisher.clone()).or_default();
+        let is_running = queue.bytes > 0;
+        queue.last_done = done;
+        queue.bytes += job.bytes;
+        queue.sessions.extend(sessions);
+        self.total_bytes.fetch_add(job.bytes, Ordering::AcqRel);
+        if is_running {
+            return queue.waiting.push_back(job);
+        }
+        drop(queues);
+        self.tasks.spawn(self.clone().run(publisher, job));
     }
 
-    fn release(&self, publisher: &Option<ClientId>, bytes: usize) {
+    /// One task runs all ready jobs in a row, so that the queue of a fast publisher empties and its messages bypass it again.
+    async fn run(self: Arc<Self>, publisher: Option<ClientId>, mut job: Job) {
+        loop {
+            for _ in 0..JOBS_PER_TURN {
+                job.work.as_mut().await;
+                let Some(next) = self.release(&publisher, job.bytes) else { return };
+                job = next;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns the publisher's next job.
+    fn release(&self, publisher: &Option<ClientId>, bytes: usize) -> Option<Job> {
         let mut queues = self.queues.lock();
-        let Some(queue) = queues.get_mut(publisher) else { return };
+        let queue = queues.get_mut(publisher)?;
         queue.bytes -= bytes;
-        if queue.bytes == 0 {
+        let next = queue.waiting.pop_front();
+        if next.is_none() {
             queues.remove(publisher);
         }
         self.total_bytes.fetch_sub(bytes, Ordering::AcqRel);
+        next
     }
 }
