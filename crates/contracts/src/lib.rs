@@ -64,6 +64,7 @@ pub use events::session::{
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
 pub use membership::{ClusterHealth, LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
+pub use messages::feed_routes::FeedRoutes;
 pub use messages::fields::{ConditionResults, MessageFields, value_of};
 pub use messages::filter_advice::filter_advice;
 pub use messages::inboxes::{CapacityWait, FetchedPage, InboxError, InboxLog, PendingOutcome};
@@ -81,7 +82,7 @@ pub use messages::routing_report::{BROADCAST_EXAMPLES_MAX, BroadcastSubscription
 pub use messages::session_links::SessionLinks;
 pub use messages::size::payload_and_property_bytes;
 pub use messages::will_order::{WillGuard, WillRecipients};
-pub use presence::feeds::{FeedBatch, FeedError, FeedMetadata, FeedRoutes, PresenceFeeds};
+pub use presence::feeds::{FeedBatch, FeedError, FeedMetadata, PresenceFeeds};
 pub use presence::queries::{
     ClientListQuery, ClientsPage, KnownClient, ListedClient, PresenceQueries, PresenceQueryResult,
 };

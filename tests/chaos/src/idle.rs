@@ -1,6 +1,7 @@
 //! Idle periods followed by a leader change or a restart, and expiries that must be neither early nor late.
 //! The idle part runs before the cell's traffic begins.
 
+use crate::admin::inbox_groups_led_by;
 use crate::backlog::{LONG_EXPIRY_S, connect, next_packet, session, subscribe_and_leave};
 use crate::lasting::last;
 use crate::system;
@@ -127,8 +128,4 @@ impl Expiries {
         let allowed = at_least.saturating_sub(LATE_MAX)..=self.began.start.elapsed() + Duration::from_secs(1);
         assert!(allowed.contains(&age), "a message has aged {age:?}, not {allowed:?}");
     }
-}
-
-pub(crate) fn inbox_groups_led_by(cluster: &Cluster, node: usize) -> usize {
-    cluster.led_by(node).unwrap_or_default().iter().filter(|group| group.contains("inboxes")).count()
 }

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "in a harness, a failure is the failure of the run")]
 
+mod admin;
 mod backlog;
 pub mod cells;
 pub mod check;

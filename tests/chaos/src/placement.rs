@@ -1,7 +1,7 @@
 //! Chooses the nodes that a fault strikes. Among three nodes, each votes and holds every replica. In a larger cluster,
 //! the choice must follow the placement, or the fault would miss the groups that it is meant to disturb.
 
-use crate::{idle, sink};
+use crate::admin;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::cluster::READY_WITHIN;
@@ -40,7 +40,7 @@ pub(crate) struct Placement {
 impl Placement {
     pub(crate) fn read(cluster: &Cluster) -> Placement {
         let [members, partitions] = ["nodes", "partitions"].map(|name| {
-            let body: Value = serde_json::from_str(&sink::call(cluster, 0, "GET", name, "")).expect("JSON");
+            let body: Value = serde_json::from_str(&admin::call(cluster, 0, "GET", name, "")).expect("JSON");
             body[name].as_array().expect("a list").clone()
         });
         let index_of = |id: &Value| {
@@ -100,7 +100,7 @@ impl Placement {
 
 fn inbox_leader(cluster: &Cluster) -> usize {
     deadline::until("a node leads an inbox group", READY_WITHIN, || {
-        let counts = (0..cluster.nodes.len()).map(|node| (idle::inbox_groups_led_by(cluster, node), node));
+        let counts = (0..cluster.nodes.len()).map(|node| (admin::inbox_groups_led_by(cluster, node), node));
         counts.filter(|(count, _)| *count > 0).max().map(|(_, node)| node).ok_or_else(|| "none does".to_owned())
     })
 }

@@ -1,7 +1,6 @@
 //! A rule that feeds an unreliable HTTP sink, and publishers whose acknowledged messages must all reach it in order.
 
-use rollcall_test_cluster::config::ADMIN;
-use rollcall_test_cluster::http::{self, basic};
+use crate::admin::{TIMEOUT, call};
 use rollcall_test_cluster::http_target::HttpTarget;
 use rollcall_test_cluster::mqtt::{Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
@@ -17,8 +16,6 @@ const PUBLISHERS: usize = 6;
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 /// One in this many requests gets a 503.
 const FAILURE_PERIOD: u64 = 20;
-/// A failover and the longest backoff, on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(40);
 /// The last byte of the tests' own address in the clients' network.
 const HOST_BYTE: u8 = 254;
 
@@ -106,19 +103,4 @@ fn publish(index: usize, nodes: &[SocketAddr], stop: &AtomicBool) -> BTreeSet<u6
         }
     }
     acknowledged
-}
-
-/// Calls the management API until it succeeds, and returns the body.
-pub(crate) fn call(cluster: &Cluster, node: usize, method: &str, path: &str, body: &str) -> String {
-    let (authorization, target) = (basic(ADMIN.0, ADMIN.1), format!("/api/v1/{path}"));
-    deadline::until(&format!("{method} {path}"), TIMEOUT, || {
-        let response = http::send_json(
-            cluster.nodes[node].addresses.admin,
-            method,
-            &target,
-            &[("Authorization", &authorization)],
-            body,
-        )?;
-        if response.status < 300 { Ok(response.text()) } else { Err(response.text()) }
-    })
 }

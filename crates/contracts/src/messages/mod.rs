@@ -1,5 +1,6 @@
 //! The broker's interfaces to other nodes, to the inbox groups and to the retained message store.
 
+pub(crate) mod feed_routes;
 pub(crate) mod fields;
 pub(crate) mod filter_advice;
 pub(crate) mod inboxes;

@@ -3,10 +3,10 @@
 //! A reader keeps one position per partition. The entries of one partition, and therefore of one client, arrive in log
 //! order. There is no order between partitions.
 
-use crate::{EventKind, StatusError};
+use crate::StatusError;
 use async_trait::async_trait;
 use rollcall_presence::FeedEntry;
-use rollcall_types::{ClientId, Destination, FeedPosition, Incarnation, Message, NodeId, NodeName, PartitionId};
+use rollcall_types::{FeedPosition, NodeId, NodeName, PartitionId};
 use std::{sync::Arc, time::Duration};
 
 /// Reads the feeds of all partitions, including those without a local replica.
@@ -56,17 +56,4 @@ pub enum FeedError {
     /// The node is starting or stopping. Retry on another node.
     #[error("the node is not ready")]
     NotReady,
-}
-
-/// The routes by which a replica filters its feed. A live node whose routes are unknown reads every will and event.
-pub trait FeedRoutes: Send + Sync + 'static {
-    /// Returns true if this node knows every acknowledged subscription for as long as this incarnation holds its lease.
-    fn are_complete(&self, incarnation: Incarnation) -> bool;
-
-    /// Returns the other nodes and the inbox groups that deliver this client's due will to their subscribers. It may
-    /// omit the client's own inbox group.
-    fn will_readers(&self, client_id: &ClientId, will: &Message) -> Vec<Destination>;
-
-    /// Returns the other nodes and the inbox groups that have subscribers for these events.
-    fn event_readers(&self, kind: EventKind) -> Vec<Destination>;
 }

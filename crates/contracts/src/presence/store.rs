@@ -1,6 +1,5 @@
 //! The interface of the replicated presence store for the broker and the HTTP gateway.
 
-use crate::RoutePropagation;
 use async_trait::async_trait;
 use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, Location, ReplacedClaim, WatchChange};
 use rollcall_types::{
@@ -17,7 +16,11 @@ pub trait PresenceStore: Send + Sync + 'static {
 
     /// Returns a future that notifies the other nodes in the claim's history, or `None` if there are none. It resolves
     /// once each of them has confirmed that it no longer has the client, or is fenced. Dropping it stops the retries.
-    fn confirm_revocations(&self, _client_id: &ClientId, _granted: &ClaimGranted) -> Option<RoutePropagation> {
+    fn confirm_revocations(
+        &self,
+        _client_id: &ClientId,
+        _granted: &ClaimGranted,
+    ) -> Option<Pin<Box<dyn Future<Output = bool> + Send>>> {
         None
     }
 
