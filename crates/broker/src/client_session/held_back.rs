@@ -41,6 +41,12 @@ impl HeldBackQueue {
         self.queue.iter().any(|delivery| delivery.message.retain && delivery.message.topic == topic)
     }
 
+    /// Returns true if a delayed live message has one of these topics.
+    pub(crate) fn has_any_topic<'a>(&self, topics: impl Iterator<Item = &'a str>) -> bool {
+        let topics: HashSet<&str> = topics.collect();
+        self.queue.iter().any(|delivery| topics.contains(delivery.message.topic.as_str()))
+    }
+
     /// Returns the size of the held-back messages, measured like the session's queue.
     pub(crate) fn usage(&self, of_all: bool) -> QueueUsage {
         self.queue.usage(of_all)

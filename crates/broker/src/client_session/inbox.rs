@@ -22,7 +22,7 @@ pub(super) struct InboxReadState {
     may_have_more: bool,
     /// A read is queued or in flight.
     read_requested: bool,
-    /// Reading is paused because a SUBACK must be sent before further messages.
+    /// Reading is paused because a SUBACK or a held-back message must be sent before further messages.
     paused: bool,
     report_requested: ReportDue,
     missed_events: u32,
@@ -131,6 +131,11 @@ impl ClientSession {
     /// Queues a page read from the inbox. Returns false if the session has ended or reading is paused.
     pub(crate) fn enqueue_page(&self, items: Vec<(u64, Option<Delivery>)>, next: u64, more: bool) -> bool {
         self.update_state(!items.is_empty(), |inner| {
+            // A held-back message may be a QoS 0 will, which the next connection's messages must not overtake.
+            if let Some(held_back) = &inner.held_back {
+                let topics = items.iter().filter_map(|(_, delivery)| Some(delivery.as_ref()?.message.topic.as_str()));
+                inner.inbox_read.paused |= held_back.has_any_topic(topics);
+            }
             let takes = !inner.ended && !inner.inbox_read.paused;
             inner.inbox_read.read_requested = false;
             inner.inbox_read.may_have_more |= more || !takes;

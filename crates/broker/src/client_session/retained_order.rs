@@ -107,7 +107,18 @@ impl ClientSession {
         limits: QueueLimits,
         now: BootTime,
     ) -> usize {
+        let dropped = self.queue_held_back_if(is_over, limits, now);
+        // This comes last, because a page from the inbox can pause reading for as long as messages are held back.
         self.resume_reading();
+        dropped
+    }
+
+    fn queue_held_back_if(
+        &self,
+        is_over: impl FnOnce(&mut HeldBackQueue) -> bool,
+        limits: QueueLimits,
+        now: BootTime,
+    ) -> usize {
         let (dropped, waker, spell) = {
             let mut inner = self.inner.lock();
             if !inner.held_back.as_mut().is_some_and(|held_back| is_over(held_back)) {

@@ -57,6 +57,23 @@ fn a_session_that_resumes_on_another_node_receives_its_queued_messages_and_wills
 }
 
 #[test]
+fn inbox_messages_do_not_overtake_a_qos_0_will_that_waits_for_retained_messages() {
+    passes(Setup::default(), |c| {
+        let device = Connect::clean("d").will("status/d", "offline", QoS::AtMostOnce);
+        c.connect(5, device.clone());
+        let subscriber = c.connect(4, Connect::persistent("s"));
+        let retained_reads = c.hold(Calls::of(Kind::RetainedRead).from(4));
+        c.subscribe(&subscriber, "status/+", QoS::AtLeastOnce);
+        let successor = c.connect(5, device);
+        c.publish(&successor, "status/d", "online", QoS::AtLeastOnce);
+        c.run(100);
+        assert!(c.matched(retained_reads) > 0);
+        c.release(retained_reads);
+        c.expect_payloads(&subscriber, &["offline", "online"])
+    });
+}
+
+#[test]
 fn scripts_start_with_filtered_feeds_and_pattern_routes() {
     passes(Setup::default(), |c| {
         (1..=5).try_for_each(|node| {
