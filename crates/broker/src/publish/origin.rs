@@ -22,6 +22,11 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns true if the message is the will of a connection that was taken over.
+    fn is_will(&self) -> bool {
+        false
+    }
+
     /// Returns the version of a message that was received earlier, and must not replace newer retained state.
     fn retained_version(&self) -> Option<RetainedVersion> {
         None
@@ -75,9 +80,14 @@ impl Origin for MqttOrigin {
 pub(crate) struct ConnectionlessOrigin {
     pub(crate) incarnation: Incarnation,
     pub(crate) client_id: ClientId,
+    pub(crate) is_will: bool,
 }
 
 impl Origin for ConnectionlessOrigin {
+    fn is_will(&self) -> bool {
+        self.is_will
+    }
+
     fn connection(&self) -> Option<&Arc<Connection>> {
         None
     }

@@ -78,6 +78,13 @@ impl Publisher {
         let message = fields.message();
         self.delivery.can_route(&message.topic, fields).then_some(())?;
         let narrow = |found: &mut PatternMatch| {
+            // On another node, the will could only reach a later connection of its own client, and out of order.
+            if from.is_will() && found.client_id == *from.client_id() {
+                found.nodes.clear();
+                if found.inboxes.is_empty() {
+                    return true;
+                }
+            }
             let Some(turn) = turn else { return self.locator.try_narrow(from.incarnation(), found) };
             turn.locations.narrow(found);
             true

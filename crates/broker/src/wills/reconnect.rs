@@ -108,7 +108,7 @@ impl Wills {
         }
         let (this, client_id, in_flight) = (Arc::clone(self), client_id.clone(), self.in_flight.begin(client_id));
         self.publish_tasks.spawn(async move {
-            let from = ConnectionlessOrigin { incarnation, client_id: client_id.clone() };
+            let from = ConnectionlessOrigin { incarnation, client_id: client_id.clone(), is_will: true };
             let verdict = this.publisher.dispatch(&from, &will, true).outcome().await;
             this.send_ordering_marker(&client_id, &will.topic, will.qos).await;
             this.send_marker_to_members(&client_id, &will.topic, will.qos).await;

@@ -168,3 +168,17 @@ fn a_log_entry_without_feed_entries_does_not_delay_a_suback() {
         Ok(())
     });
 }
+
+#[test]
+fn a_takeovers_will_is_not_sent_to_the_announcers_of_its_own_pattern_when_lookups_fail() {
+    passes(Setup::default(), |c: &mut Cluster| {
+        c.fold(5, "devices/{id}/#");
+        let watcher = watch(c, 2, ALL_STATUSES);
+        c.connect(1, device());
+        c.lose(Calls::of(Kind::PresenceRead).from(4));
+        let sent = c.count(Calls::of(Kind::Stream).to(5).containing(STATUS));
+        c.connect(4, device());
+        c.expect_payloads(&watcher, &["offline"])?;
+        ensure(c.matched(sent) == 0, "the will went to a node that only announces the pattern")
+    });
+}
