@@ -34,7 +34,10 @@ impl FeedCatchUp {
     }
 
     pub(crate) fn is_needed(&self) -> bool {
-        self.scale_out.has_filtered_feeds() && !Mutant::SubscribesBehindFeed.is_on()
+        // Pattern routes show that the other nodes may filter their feeds, even if this node does not.
+        (self.scale_out.has_filtered_feeds() || self.scale_out.pattern_routes())
+            && self.store.partition_count() > 0
+            && !Mutant::SubscribesBehindFeed.is_on()
     }
 
     /// Waits until this node has read the wills that were due before the call, or until the timeout.

@@ -140,17 +140,29 @@ fn a_lagging_node_that_subscribes_after_the_connack_delivers_the_will_first() {
     });
 }
 
+fn subscribe_behind_the_feed(c: &mut Cluster) -> Check {
+    let rule = delay_will_without_route(c, device());
+    let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
+    c.until("the PUBACK", |_| online.is_acked());
+    let watcher = c.connect(4, Connect::clean("watcher"));
+    watcher.subscribe(ALL_STATUSES, QOS);
+    c.run(300);
+    c.release(rule);
+    ends_online(c, &watcher)
+}
+
 #[test]
 fn an_old_will_does_not_follow_the_retained_message_that_replaced_it() {
-    catches(Mutant::SubscribesBehindFeed, Setup::default(), |c: &mut Cluster| {
-        let rule = delay_will_without_route(c, device());
-        let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
-        c.until("the PUBACK", |_| online.is_acked());
-        let watcher = c.connect(4, Connect::clean("watcher"));
-        watcher.subscribe(ALL_STATUSES, QOS);
-        c.run(300);
-        c.release(rule);
-        ends_online(c, &watcher)
+    catches(Mutant::SubscribesBehindFeed, Setup::default(), subscribe_behind_the_feed);
+}
+
+#[test]
+fn a_node_that_does_not_filter_its_feeds_also_reads_old_wills_before_it_subscribes() {
+    let mut setup = Setup::default();
+    setup.groups.filtered_feeds = false;
+    catches(Mutant::SubscribesBehindFeed, setup, |c: &mut Cluster| {
+        c.member(5).replication.groups().scale_out().set_filtered_feeds(true);
+        subscribe_behind_the_feed(c)
     });
 }
 
