@@ -272,9 +272,10 @@ impl Publisher {
             return PublishProgress::Complete(verdict);
         }
         let mut slow = Backpressure::default();
+        let guard = from.connection().and_then(|connection| connection.will_guard());
         let sent = match target_client(&message.topic) {
             None => None,
-            Some(client) => match self.point_to_point.send_to_client(client, message, &mut slow).await {
+            Some(client) => match self.point_to_point.send_to_client(client, message, guard, &mut slow).await {
                 PublishOutcome::Accepted { .. } => Some(true),
                 PublishOutcome::NoReceiver => Some(false),
                 verdict => return PublishProgress::Complete(verdict),

@@ -9,7 +9,7 @@ use crate::{
     metrics::{DropReason, Metrics},
     resources::Resources,
 };
-use rollcall_contracts::{CallError, LeaseGate, OwnerLinks, PresenceStore};
+use rollcall_contracts::{CallError, LeaseGate, OwnerLinks, PresenceStore, WillGuard};
 use rollcall_session::{Delivery, PublishOutcome};
 use rollcall_types::{ClientId, Epoch, Message};
 use std::sync::Arc;
@@ -46,6 +46,7 @@ impl PointToPoint {
         &self,
         client: &str,
         message: &Arc<Message>,
+        will_guard: Option<Arc<dyn WillGuard>>,
         slow: &mut Backpressure,
     ) -> PublishOutcome {
         let Ok(client_id) = ClientId::new(client) else { return self.no_receiver() };
@@ -60,6 +61,18 @@ impl PointToPoint {
             };
         }
         let (Some(node), Some(owners)) = (status.node, self.owners.as_ref()) else { return self.no_receiver() };
+        if let Some(guard) = will_guard {
+            // The status has the node's name, but the guard needs its id.
+            let Ok(found) = self.store.locate(status.partition, vec![client_id.clone()]).await else {
+                return self.unreachable();
+            };
+            let nodes = Vec::from_iter(found.first().and_then(|location| location.node));
+            if let Some(flushed) = guard.wait_for(&message.topic, nodes)
+                && !flushed.await
+            {
+                return self.unreachable();
+            }
+        }
         match owners.deliver_to_owner(&node, &client_id, epoch, message.clone()).await {
             Ok(true) => PublishOutcome::Accepted { matched: true },
             Ok(false) => self.no_receiver(),

@@ -140,6 +140,19 @@ fn a_lagging_node_that_subscribes_after_the_connack_delivers_the_will_first() {
     });
 }
 
+#[test]
+fn a_point_to_point_message_follows_the_will_on_a_lagging_node() {
+    catches(Mutant::LaterRecipientsNotFlushed, Setup::default(), |c: &mut Cluster| {
+        let rule = delay_will_without_route(c, Connect::clean(DEVICE).will(STATUS, "offline", QOS));
+        let next = c.connect(5, device());
+        let watcher = watch(c, 4, ALL_STATUSES);
+        next.publish("devices/p2p/watcher", "online", QOS);
+        c.run(300);
+        c.release(rule);
+        ends_online(c, &watcher)
+    });
+}
+
 fn subscribe_behind_the_feed(c: &mut Cluster) -> Check {
     let rule = delay_will_without_route(c, device());
     let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
