@@ -85,8 +85,8 @@ impl Reader {
         self.inner.groups.readable_replica_of(partition).is_some() && self.read_point(partition).await.is_ok()
     }
 
-    /// Returns a log index at which a read of the partition is linearizable. A local replica, if there is one, has
-    /// applied that index.
+    /// Returns a log index at which a read of the partition is linearizable. The local replica has applied that
+    /// index. Requires one, because a peer would choose the partition by the query's client id.
     pub(crate) async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
         // The client id is arbitrary, because only the query's read point is used.
         let client_id = ClientId::new("-").map_err(|_| StatusError::NotReady)?;

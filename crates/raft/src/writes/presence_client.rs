@@ -326,7 +326,8 @@ impl PresenceStore for PresenceClient {
     }
 
     async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
-        self.reader.read_point(partition).await
+        let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader) };
+        Ok(reads.query(partition, PartitionQuery::Statuses(Vec::new())).await?.index)
     }
 
     fn request_feed(&self, partition: PartitionId, through: FeedPosition) {

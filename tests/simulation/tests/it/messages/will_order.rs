@@ -207,3 +207,22 @@ fn a_takeovers_will_is_not_sent_to_the_announcers_of_its_own_pattern_when_lookup
         ensure(c.matched(sent) == 0, "the will went to a node that only announces the pattern")
     });
 }
+
+#[test]
+fn a_new_route_waits_for_each_remote_feed_only_up_to_its_own_read_point() {
+    passes(Setup { partitions: 2, ..Setup::default() }, |c: &mut Cluster| {
+        // Each partition in turn has the longer log.
+        for (partition, connects) in [(0, 10), (1, 30)] {
+            let ids = (0..1000).map(|n| format!("filler-{n}")).filter(|id| c.partition_of(id) == partition);
+            for id in ids.take(connects).collect::<Vec<_>>() {
+                c.connect(1, Connect::clean(&id));
+            }
+            for node in [4, 5] {
+                let client = c.connect(node, Connect::clean(&format!("watcher-{partition}-{node}")));
+                let suback = client.subscribe(&format!("news/p{partition}/n{node}"), QOS);
+                c.within(400, "SUBACK", |_| suback.is_acked())?;
+            }
+        }
+        Ok(())
+    });
+}
