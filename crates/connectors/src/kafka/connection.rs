@@ -157,22 +157,26 @@ impl Connection {
 
     pub(super) async fn failure(&self, action: &str, error: &KrafkaError) -> ConnectorError {
         use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+        let detail = detail(error, self.tunnel.as_deref());
         let advice = match code(error) {
             Some(TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
                 Some("the user is not authorized. Check its ACLs".to_owned())
             }
             Some(_) => None,
-            None => join_all(self.brokers.iter().map(probe)).await.into_iter().find_map(Result::err),
+            None => match tls_advice(&detail) {
+                Some(advice) => Some(advice.to_owned()),
+                None => join_all(self.brokers.iter().map(probe)).await.into_iter().find_map(Result::err),
+            },
         };
         ConnectorError::new(match advice {
-            Some(advice) => format!("cannot {action}: {advice} ({error})"),
+            Some(advice) => format!("cannot {action}: {advice} ({detail})"),
             // The client's text names settings that a sink does not have.
             None if matches!(error, KrafkaError::DeliveryTimeout { .. }) => {
                 format!(
                     "cannot {action}: timed out without an acknowledgement. Check the brokers and min.insync.replicas"
                 )
             }
-            None => format!("cannot {action}: {}", detail(error, self.tunnel.as_deref())),
+            None => format!("cannot {action}: {detail}"),
         })
     }
 }
@@ -261,12 +265,8 @@ fn bootstrap_failure(settings: KafkaConnectionSettings<'_>, detail: &str) -> Con
         "the listener does not use SASL. Remove username and password, or check the port"
     } else if mentions(&["sasl authentication"]) {
         "authentication failed. Check username and password"
-    } else if mentions(&["causedasendentity"]) {
-        "the broker's certificate is self-signed. Check tls.ca: it must be that certificate, with the host in subjectAltName"
-    } else if mentions(&["invalid peer certificate"]) {
-        "the broker's certificate is not trusted. Check tls.ca and the host name"
-    } else if mentions(&["received fatal alert"]) {
-        "the broker rejected the TLS handshake. Check tls.certificate and tls.key"
+    } else if let Some(advice) = tls_advice(detail) {
+        advice
     } else if mentions(&["refused", "resol", "lookup", "unreachable", "no route"]) {
         "no broker is reachable. Check bootstrap_servers"
     } else if mentions(&["timed out"]) {
@@ -282,4 +282,19 @@ fn bootstrap_failure(settings: KafkaConnectionSettings<'_>, detail: &str) -> Con
     };
     let servers = settings.bootstrap_servers.join(",");
     ConnectorError::new(format!("cannot connect to Kafka at {servers}: {advice} ({detail})"))
+}
+
+fn tls_advice(detail: &str) -> Option<&'static str> {
+    if detail.contains("CaUsedAsEndEntity") {
+        Some(
+            "the broker's self-signed certificate is not trusted for this address. Check tls.ca, which must contain each \
+             broker's certificate, and that subjectAltName lists the host name or IP address",
+        )
+    } else if detail.contains("invalid peer certificate") {
+        Some("the broker's certificate is not trusted. Check tls.ca and the host name")
+    } else if detail.contains("received fatal alert") {
+        Some("the broker rejected the TLS handshake. Check tls.certificate and tls.key")
+    } else {
+        None
+    }
 }
