@@ -97,6 +97,8 @@ pub enum Mutant {
     VoteNotSaved,
     /// A publisher's node caches a client's location without watching the client.
     LocationCachedWithoutWatch,
+    /// A node never looks up a client that is connected to it, however old the claim is.
+    OldConnectionTrusted,
     /// A new claim is not reported to the nodes that watch its client.
     WatchersNotNotified,
     /// A client whose lookup failed is treated as offline.

@@ -1,7 +1,7 @@
 //! Claims that a takeover or a kick revoked recently. The old owner keeps serving the client until it learns of the
 //! revocation, so a status query must check with that owner before it reports the client offline.
 //!
-//! This index is rebuilt from the feed and is not persisted.
+//! This index is rebuilt from the feed unless the snapshot stores it, as it does once pattern routes may be in use.
 
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Owner};
 use serde::{Deserialize, Serialize};
@@ -10,6 +10,14 @@ use std::collections::BTreeMap;
 /// How long a revoked claim is remembered. This is longer than any lease, so by then the old owner has either learned
 /// of the revocation or lost its lease and disconnected its clients.
 pub(crate) const RETENTION_MS: u64 = 30_000;
+
+/// For this long after a node has proposed a claim with a history, every later claim lists it if it was revoked. The
+/// margin covers the differences between the node's clock and cluster time.
+pub const REVOCATION_LISTED_MS: u64 = RETENTION_MS / 3;
+
+/// The recently revoked claims in a snapshot. Since format version 8.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredRevocations(Vec<(ClientId, ClusterTime, RevokedClaim)>);
 
 /// The most recently revoked claim of one incarnation on one client id. It also stands for that incarnation's earlier
 /// claims on the id.
@@ -41,6 +49,24 @@ impl PartialEq for RevokedClaims {
 impl Eq for RevokedClaims {}
 
 impl RevokedClaims {
+    /// Returns the claims that are within their retention at the given time, if there are any.
+    pub(crate) fn to_stored(&self, time: ClusterTime) -> Option<StoredRevocations> {
+        let all =
+            self.claims.iter().flat_map(|(id, claims)| claims.iter().map(move |(at, claim)| (id.clone(), *at, *claim)));
+        let mut recent: Vec<_> = all.filter(|(_, at, _)| time.since(*at) <= RETENTION_MS).collect();
+        recent.sort_unstable_by_key(|(_, _, claim)| claim.epoch);
+        (!recent.is_empty()).then_some(StoredRevocations(recent))
+    }
+
+    pub(crate) fn from_stored(stored: StoredRevocations) -> Self {
+        let mut index = RevokedClaims::default();
+        for (client_id, at, claim) in stored.0 {
+            index.claims.entry(client_id.clone()).or_default().push((at, claim));
+            index.order.insert((at, claim.epoch), client_id);
+        }
+        index
+    }
+
     /// Returns the client's claims that were still within their retention at the given time, oldest first.
     pub(crate) fn recent_at(&self, client_id: &ClientId, time: ClusterTime) -> Vec<RevokedClaim> {
         let all = self.claims.get(client_id).into_iter().flatten();

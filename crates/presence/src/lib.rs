@@ -35,7 +35,7 @@ mod will_schedule;
 
 pub use command::{Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand};
 pub use connection_facts::{ConnectionDetails, UnpackedConnectionDetails};
-pub use displaced::RevokedClaim;
+pub use displaced::{REVOCATION_LISTED_MS, RevokedClaim, StoredRevocations};
 pub use feed::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, Feed, FeedEntry, FeedGap, Transition};
 pub use history::{ClaimHistory, PreviousWill, RECENT_WILL_MS};
 pub use last_transitions::{ClientSelection, LAST_TRANSITIONS_MAX, LastTransitions};

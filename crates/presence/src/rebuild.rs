@@ -1,6 +1,9 @@
 //! Rebuilds what a snapshot does not store: shared allocations and the index of revoked claims.
 
-use crate::{ConnectionDetails, PartitionState, Transition, displaced::RETENTION_MS};
+use crate::{
+    ConnectionDetails, PartitionState, Transition,
+    displaced::{RETENTION_MS, RevokedClaims, StoredRevocations},
+};
 use rollcall_types::{ClusterTime, Epoch};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,6 +28,18 @@ impl PartitionState {
             }
         }
         self
+    }
+
+    /// Returns the revoked claims that a snapshot must store, because the feed may have evicted them.
+    #[must_use]
+    pub fn stored_revocations(&self) -> Option<StoredRevocations> {
+        self.watches.is_active().then_some(())?;
+        self.ended_by_others.to_stored(self.timeline.time)
+    }
+
+    /// Replaces the index of revoked claims with the one from a snapshot.
+    pub fn set_revocations(&mut self, stored: StoredRevocations) {
+        self.ended_by_others = RevokedClaims::from_stored(stored);
     }
 
     /// Rebuilds the index of revoked claims from the feed. Call this after loading a snapshot.

@@ -7,8 +7,9 @@ use crate::{
         partition::{Partition, PartitionEntry},
     },
     stored_test::LIMITS,
+    writes::encoded_size::minimal_claim,
 };
-use rollcall_presence::{Batch, Location, Operation, PartitionCommand, WatchChange};
+use rollcall_presence::{Batch, Location, Operation, PartitionCommand, PartitionLimits, WatchChange};
 use rollcall_retained::RetainedCommand;
 use rollcall_test_stored_bytes::{hold_in, stored_in};
 use rollcall_types::{ClientId, ClusterTime, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId};
@@ -29,6 +30,23 @@ fn watches_keep_their_bytes_and_survive_a_snapshot() {
     assert_eq!(Partition::decode_command(&stored[0]).unwrap(), entry);
     assert_eq!(Partition::decode(&stored[1]).unwrap(), state);
     assert_eq!(state.presence.watches().watchers_of("a"), [owner]);
+}
+
+#[test]
+fn a_snapshot_keeps_a_revoked_claim_that_the_feed_has_evicted() {
+    let mut state = Partition::new(PartitionId(3), PartitionLimits { feed_entries_max: 1, ..LIMITS });
+    for node in 1..=3 {
+        let owner = Owner { node: NodeId(node), incarnation: Incarnation(1) };
+        let claim = Operation::ClaimWithHistory { details: Box::new(minimal_claim()), with_session: true };
+        let batches = vec![Batch { owner, first: OperationNumber(1), operations: vec![claim] }];
+        state
+            .presence
+            .apply(LogIndex(node), PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() });
+    }
+    let stored = stored_in(8, "revocations", &[("after two takeovers", ReplicatedState::encode(&state).unwrap())]);
+    let restored = Partition::decode(&stored[0]).unwrap();
+    let owners: Vec<_> = restored.presence.revoked_claims("a").map(|claim| claim.owner.node.0).collect();
+    assert_eq!(owners, [1, 2]);
 }
 
 #[test]

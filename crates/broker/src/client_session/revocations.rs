@@ -1,7 +1,7 @@
 //! Tracks whether the former owners of a client id know that their claims were revoked.
 //!
-//! A node does not look up a client that is connected to it. Until it learns of a takeover, it therefore forwards no
-//! messages to the new connection's folded subscriptions.
+//! A node does not look up a client that has just connected to it. Until it learns of a takeover, it therefore forwards
+//! no messages to the new connection's folded subscriptions.
 
 use rollcall_contracts::{ClaimGranted, PresenceStore, RoutePropagation};
 use rollcall_types::ClientId;

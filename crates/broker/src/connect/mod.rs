@@ -266,6 +266,7 @@ impl Connector {
         }
         let mut session_request = SessionRequest::from_connect(&request, &account, peer.ip());
         let before = self.handover.inspect_before_claim(&session_request, self.authorizer.is_bound(&account)).await?;
+        let claimed_at = self.lease.now();
         let granted = self
             .claim(&client_id, || self.claim_details(&request, &account, peer))
             .await
@@ -333,6 +334,7 @@ impl Connector {
                 self.metrics.clone(),
             )
             .with_will_guard(will_guard)
+            .with_claim_time(granted.history.is_some().then_some(claimed_at))
             .with_read_checks(checks_reads.then(|| self.read_checks.clone())),
         );
         let displaced = match turn.register(&connection, self.limits.connections_max()) {

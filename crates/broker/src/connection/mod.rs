@@ -67,6 +67,8 @@ pub struct Connection {
         reason = "most connections never use this field, and a node has very many connections"
     )]
     pub(crate) recent_message_ids: Mutex<Option<Box<VecDeque<u64>>>>,
+    /// When the claim was proposed, if its outcome had a history.
+    pub(crate) claimed_at: Option<BootTime>,
     /// Set if a waiting message failed after the connection closed. The later ones then fail too, to keep their order.
     pub(crate) has_abandoned_publish: AtomicBool,
     /// True if the presence store has already ended the claim, so no release is needed.
@@ -123,6 +125,7 @@ impl Connection {
             rate: Mutex::default(),
             keep_alive_s: Mutex::new(identity.keep_alive_s),
             recent_message_ids: Mutex::default(),
+            claimed_at: None,
             has_abandoned_publish: AtomicBool::new(false),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
@@ -141,6 +144,11 @@ impl Connection {
     /// Returns the guard that this connection's messages must pass, while the client has a recent will.
     pub(crate) fn will_guard(&self) -> Option<Arc<dyn WillGuard>> {
         self.will_guard.as_ref().filter(|guard| guard.is_active()).cloned()
+    }
+
+    pub(crate) fn with_claim_time(mut self, claimed_at: Option<BootTime>) -> Self {
+        self.claimed_at = claimed_at;
+        self
     }
 
     #[must_use]

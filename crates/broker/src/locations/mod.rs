@@ -2,7 +2,8 @@
 //!
 //! A location must cover every subscription that was acknowledged before the message arrived. It has three sources:
 //!
-//! * The client's connection on this node. A later connection gets no SUBACK until this node knows of the takeover.
+//! * The client's connection on this node, while its claim is recent. A later connection gets no SUBACK until this node
+//!   knows of the takeover. An older claim may have been revoked so long ago that new claims no longer list it.
 //! * The cache of watched clients (`cache.rs`, `watches.rs`). A later connection gets no SUBACK until this node has
 //!   dropped the cached location.
 //! * A linearizable read of the client's record that starts after the message arrived (`lookups.rs`).
@@ -24,7 +25,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{PeerPublisher, mutants::Mutant};
-use rollcall_presence::Location;
+use rollcall_presence::{Location, REVOCATION_LISTED_MS};
 use rollcall_routing::PatternMatch;
 use rollcall_types::{ClientId, Incarnation, PartitionId, QoS, partition_of};
 use std::sync::Arc;
@@ -110,12 +111,11 @@ impl Locator {
         self.cache.get(&found.client_id, incarnation).or_else(|| {
             let connection = self.registry.connection_of(&found.client_id)?;
             let session = &connection.session;
-            // Only after a claim with a history is every later claim that creates an inbox reported to this node.
+            let age_ms = connection.now().since(connection.claimed_at?);
+            let is_recent = age_ms < REVOCATION_LISTED_MS || Mutant::OldConnectionTrusted.is_on();
+            // A persistent session in memory, which tracks no revocations, gets an inbox with its next connection.
             let may_have_inbox = session.has_inbox() || !session.revocations.are_known();
-            if may_have_inbox && !session.has_inbox() && !found.inboxes.is_empty() {
-                return None;
-            }
-            (connection.incarnation == incarnation && connection.needs_release())
+            (is_recent && connection.incarnation == incarnation && connection.needs_release())
                 .then_some(Location { node: None, may_have_inbox })
         })
     }

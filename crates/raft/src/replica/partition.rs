@@ -17,7 +17,9 @@ use crate::{
     },
 };
 use rollcall_identities::{IDENTITIES_FORMAT, IdentityCommand, IdentityOutcome, IdentityState};
-use rollcall_presence::{Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Watches};
+use rollcall_presence::{
+    Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, StoredRevocations, Watches,
+};
 use rollcall_retained::{RetainedCommand, RetainedOutcome, RetainedState, TopicVersions, VERSIONS_FORMAT};
 use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -41,6 +43,7 @@ enum Section<'a> {
     Identities(Cow<'a, IdentityState>),
     RetainedVersions(Cow<'a, TopicVersions>),
     Watches(Cow<'a, Watches>),
+    Revocations(StoredRevocations),
 }
 
 /// One log entry of a partition.
@@ -94,6 +97,7 @@ impl Partition {
                 Section::Identities(identities) => partition.identities = identities.into_owned(),
                 Section::RetainedVersions(versions) => partition.retained.versions = versions.into_owned(),
                 Section::Watches(watches) => partition.presence.set_watches(watches.into_owned()),
+                Section::Revocations(stored) => partition.presence.set_revocations(stored),
             }
         }
         Ok(partition)
@@ -183,6 +187,7 @@ impl ReplicatedState for Partition {
         }
         if self.presence.watches().is_active() {
             sections.push(Section::Watches(Cow::Borrowed(self.presence.watches())));
+            sections.extend(self.presence.stored_revocations().map(Section::Revocations));
             version = SCALE_OUT_FORMAT_VERSION;
         }
         if !sections.is_empty() {

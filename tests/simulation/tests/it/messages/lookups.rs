@@ -54,6 +54,22 @@ fn a_client_that_moves_after_a_lookup_gets_what_follows_its_suback() {
 }
 
 #[test]
+fn a_node_that_missed_a_takeover_long_ago_still_finds_the_client() {
+    catches(Mutant::OldConnectionTrusted, Setup::default(), |c| {
+        let (publisher, revoked) = (start_fleet(c), c.connect(PUBLISHER_NODE, Connect::clean("sensor")));
+        c.lose(Calls::of(Kind::ReadFeed).from(PUBLISHER_NODE).replies());
+        c.lose(Calls::of(Kind::Status).from(PUBLISHER_NODE));
+        c.lose(Calls::of(Kind::ClaimEnded).to(PUBLISHER_NODE));
+        c.connect(3, Connect::clean("sensor")).disconnect();
+        c.run(31_000);
+        let device = device_on(c, 4);
+        assert!(!revoked.is_closed(), "the former owner learned of the takeover");
+        c.publish(&publisher, TOPIC, "after", QoS::AtLeastOnce);
+        c.expect_payloads(&device, &["after"])
+    });
+}
+
+#[test]
 fn a_subscription_that_races_a_retained_publish_gets_the_message() {
     catches(Mutant::LookupBeforeRetainedCommit, Setup::default(), |c| {
         let publisher = start_fleet(c);
