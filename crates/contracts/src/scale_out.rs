@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub struct ScaleOut {
     filtered_feeds: AtomicBool,
     has_filtered_feeds: AtomicBool,
+    peers_may_filter: AtomicBool,
     pattern_routes: AtomicBool,
 }
 
@@ -28,6 +29,16 @@ impl ScaleOut {
     #[must_use]
     pub fn pattern_routes(&self) -> bool {
         self.pattern_routes.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the cluster allows filtered feeds or has allowed them, whatever this node's settings are.
+    #[must_use]
+    pub fn any_node_may_filter(&self) -> bool {
+        self.peers_may_filter.load(Ordering::Acquire) || self.has_filtered_feeds()
+    }
+
+    pub fn record_peers_may_filter(&self) {
+        self.peers_may_filter.store(true, Ordering::Release);
     }
 
     pub fn set_filtered_feeds(&self, active: bool) {

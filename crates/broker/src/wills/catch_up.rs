@@ -34,8 +34,7 @@ impl FeedCatchUp {
     }
 
     pub(crate) fn is_needed(&self) -> bool {
-        // Pattern routes show that the other nodes may filter their feeds, even if this node does not.
-        (self.scale_out.has_filtered_feeds() || self.scale_out.pattern_routes())
+        self.scale_out.any_node_may_filter()
             && self.store.partition_count() > 0
             && !Mutant::SubscribesBehindFeed.is_on()
     }

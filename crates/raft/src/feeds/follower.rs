@@ -77,9 +77,8 @@ impl Follower {
 
     /// Reads once a position is awaited. A log entry that adds nothing to the feed does not end an unfiltered poll.
     async fn read_when_awaited(&mut self, cursor: Option<FeedPosition>) -> Option<FeedRead> {
-        let scale_out = self.groups.scale_out();
-        let cursor = cursor.filter(|_| scale_out.has_filtered_feeds() || scale_out.pattern_routes())?;
-        while self.awaited_index(cursor).is_none() {
+        let cursor = cursor?;
+        while !self.groups.scale_out().any_node_may_filter() || self.awaited_index(cursor).is_none() {
             self.demand.changed().await.ok()?;
         }
         let local = self.groups.readable_replica_of(self.partition).map(|hosted| hosted.replica().watch());

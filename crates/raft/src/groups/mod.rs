@@ -211,6 +211,9 @@ impl Groups {
         let is_adopted = self.can_write_format(SCALE_OUT_FORMAT_VERSION);
         let state = &self.cluster.replica.read().state;
         let applies = is_adopted && members_outnumber_replicas(state);
+        if applies {
+            self.scale_out.record_peers_may_filter();
+        }
         let filters = applies && self.config.filtered_feeds;
         if filters != self.scale_out.filtered_feeds() {
             self.scale_out.set_filtered_feeds(filters);

@@ -173,6 +173,7 @@ fn an_old_will_does_not_follow_the_retained_message_that_replaced_it() {
 fn a_node_that_does_not_filter_its_feeds_also_reads_old_wills_before_it_subscribes() {
     let mut setup = Setup::default();
     setup.groups.filtered_feeds = false;
+    setup.groups.pattern_routes = false;
     catches(Mutant::SubscribesBehindFeed, setup, |c: &mut Cluster| {
         c.member(5).replication.groups().scale_out().set_filtered_feeds(true);
         subscribe_behind_the_feed(c)
