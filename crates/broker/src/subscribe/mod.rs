@@ -201,14 +201,17 @@ impl SubscribeHandler {
         })))
     }
 
-    /// Returns true if the request adds a route for other clients' wills. A filter with the client's own id is exempt,
-    /// so that a device's SUBSCRIBE does not involve every partition.
+    /// Returns true if the request adds a route for other clients' wills. A reconnect already waits for the
+    /// announcers of a pattern, so a device's SUBSCRIBE normally does not involve every partition.
     fn may_match_old_will(&self, connection: &Connection, request: &SubscribeRequest) -> bool {
         let filter = &request.subscription.filter;
+        let pattern = IdPattern::of(connection.client_id.as_str(), filter);
         request.refusal.is_none()
             && !filter.starts_with('$')
-            && IdPattern::of(connection.client_id.as_str(), filter).is_none()
-            && !self.subscriptions.route_announcer().is_some_and(|routes| routes.is_acknowledged(filter, None))
+            && !self
+                .subscriptions
+                .route_announcer()
+                .is_some_and(|routes| routes.is_acknowledged(filter, pattern.as_ref()))
     }
 
     /// Returns the result that rejects the condition, if any.

@@ -153,11 +153,11 @@ fn a_point_to_point_message_follows_the_will_on_a_lagging_node() {
     });
 }
 
-fn subscribe_behind_the_feed(c: &mut Cluster) -> Check {
+fn subscribe_behind_the_feed(c: &mut Cluster, client_id: &str) -> Check {
     let rule = delay_will_without_route(c, device());
     let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
     c.until("the PUBACK", |_| online.is_acked());
-    let watcher = c.connect(4, Connect::clean("watcher"));
+    let watcher = c.connect(4, Connect::clean(client_id));
     watcher.subscribe(ALL_STATUSES, QOS);
     c.run(300);
     c.release(rule);
@@ -166,7 +166,12 @@ fn subscribe_behind_the_feed(c: &mut Cluster) -> Check {
 
 #[test]
 fn an_old_will_does_not_follow_the_retained_message_that_replaced_it() {
-    catches(Mutant::SubscribesBehindFeed, Setup::default(), subscribe_behind_the_feed);
+    // The second id ends with a level of the filter.
+    for id in ["watcher", "fleet-status"] {
+        catches(Mutant::SubscribesBehindFeed, Setup::default(), move |c: &mut Cluster| {
+            subscribe_behind_the_feed(c, id)
+        });
+    }
 }
 
 #[test]
@@ -176,7 +181,7 @@ fn a_node_that_does_not_filter_its_feeds_also_reads_old_wills_before_it_subscrib
     setup.groups.pattern_routes = false;
     catches(Mutant::SubscribesBehindFeed, setup, |c: &mut Cluster| {
         c.member(5).replication.groups().scale_out().set_filtered_feeds(true);
-        subscribe_behind_the_feed(c)
+        subscribe_behind_the_feed(c, "watcher")
     });
 }
 
