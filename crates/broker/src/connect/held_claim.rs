@@ -10,8 +10,8 @@ use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::{runtime::Handle, time::timeout};
 
-/// How long the end of a connection waits for its messages to be routed. It covers a failed lookup, and is shorter than
-/// the grace period of the reconciliation.
+/// How long the end of a connection waits for its messages to be routed. It is shorter than the grace period of
+/// the reconciliation.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// A granted claim that no connection holds yet. Dropping it releases the claim.
@@ -36,6 +36,9 @@ impl Connector {
     /// newer one replaced it, ends or stores the session, and then releases the claim unless it has already ended.
     fn finish_connection(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> Option<RecordFuture> {
         connection.signals.mark_closed();
+        if let Some(waits) = connection.lookup_waits.get().filter(|_| !Mutant::ReleaseBeforeRouting.is_on()) {
+            waits.cancel();
+        }
         self.expiries.untrack(connection);
         self.registry.unregister(connection);
         let end = Some(ConnectionEnd { at_ms: unix_ms(), reason: reason.name().to_owned() });

@@ -37,6 +37,7 @@ use std::{
     },
     task::{Context, Poll},
 };
+use tokio_util::sync::CancellationToken;
 
 /// A connection on this node that holds a claim. The registry and the connection's task share it.
 pub struct Connection {
@@ -71,6 +72,8 @@ pub struct Connection {
     pub(crate) claimed_at: Option<BootTime>,
     /// Set if a waiting message failed after the connection closed. The later ones then fail too, to keep their order.
     pub(crate) has_abandoned_publish: AtomicBool,
+    /// Created for the first message that waits for a lookup, and cancelled when the connection ends.
+    pub(crate) lookup_waits: OnceLock<CancellationToken>,
     /// True if the presence store has already ended the claim, so no release is needed.
     claim_ended: AtomicBool,
     /// True if the connection has, or has ever had, credentials that expire.
@@ -127,6 +130,7 @@ impl Connection {
             recent_message_ids: Mutex::default(),
             claimed_at: None,
             has_abandoned_publish: AtomicBool::new(false),
+            lookup_waits: OnceLock::new(),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
             read_checks: None,

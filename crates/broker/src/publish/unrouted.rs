@@ -19,6 +19,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 use tokio::{sync::oneshot, time::timeout};
+use tokio_util::sync::CancellationToken;
 
 /// The state of a message that no earlier message of its publisher is still ahead of.
 #[derive(Clone)]
@@ -62,8 +63,10 @@ impl<O: Origin> Unrouted<O> {
     fn enqueue(self, pending: PendingLocations) -> PublishProgress {
         let (unrouted, (dispatched, progress)) = (self.publisher.delivery.unrouted.clone(), oneshot::channel());
         let (client_id, bytes) = (self.from.client_id().clone(), counted_bytes(&self.message) as usize);
+        let connection = self.from.connection().filter(|_| pending.has_lookups());
+        let ended = connection.map(|from| from.lookup_waits.get_or_init(CancellationToken::new).clone());
         unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {
-            let turn = Turn { locations: pending.finish().await, is_queued: true };
+            let turn = Turn { locations: locate_until(pending, ended).await, is_queued: true };
             if self.follows_abandoned_message() {
                 return;
             }
@@ -152,6 +155,17 @@ impl<O: Origin> Unrouted<O> {
         let is_closed = !connection.may_send();
         connection.has_abandoned_publish.fetch_or(is_closed, Ordering::Relaxed);
         is_closed
+    }
+}
+
+/// Once the publisher's connection has ended, its message goes to every announcer without waiting. Otherwise a message
+/// of its next connection, on another node, could overtake it.
+async fn locate_until(pending: PendingLocations, ended: Option<CancellationToken>) -> Locations {
+    let Some(ended) = ended else { return pending.finish().await };
+    tokio::select! {
+        biased;
+        locations = pending.finish() => locations,
+        () = ended.cancelled() => Locations::default(),
     }
 }
 

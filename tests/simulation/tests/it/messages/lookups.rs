@@ -98,6 +98,21 @@ fn a_will_follows_the_messages_that_wait_for_a_lookup() {
 }
 
 #[test]
+fn a_publishers_next_connection_does_not_overtake_messages_that_wait_for_a_lookup() {
+    catches(Mutant::ReleaseBeforeRouting, Setup::default(), |c| {
+        let (publisher, device) = (start_fleet(c), device_on(c, 4));
+        let slow = c.hold(lookups().replies());
+        publisher.publish(TOPIC, "old", QoS::AtMostOnce);
+        publisher.disconnect();
+        c.run(20);
+        c.connect(4, Connect::clean("backend")).publish(TOPIC, "new", QoS::AtMostOnce);
+        c.run(100);
+        c.release(slow);
+        c.expect_payloads(&device, &["old", "new"])
+    });
+}
+
+#[test]
 fn a_message_without_a_lookup_follows_its_publishers_earlier_messages() {
     catches(Mutant::WaitingMessagesOvertaken, Setup::default(), |c| {
         let (publisher, device) = (start_fleet(c), device_on(c, 4));
