@@ -171,12 +171,12 @@ fn an_inbox_group_gets_its_wills_and_events_from_another_nodes_partition() {
 }
 
 #[test]
-fn a_long_poll_wakes_promptly_and_replays_no_will_to_a_new_subscription() {
-    catches(Mutant::FeedUnfilteredFromOldCursor, Setup::default(), |c| {
+fn a_long_poll_wakes_promptly_and_replays_no_will_or_event_to_a_new_subscription() {
+    let script = |c: &mut Cluster, filter: &str| {
         begin_poll(c, 4, 1);
         device(c, 5, "car", "devices/phone").abort();
         c.run(PROMPTLY_MS);
-        let phone = subscriber(c, 4, Connect::clean("phone"), "devices/phone");
+        let phone = subscriber(c, 4, Connect::clean("phone"), filter);
         let status = c.spawn(4, |member| async move {
             member
                 .replication
@@ -188,7 +188,10 @@ fn a_long_poll_wakes_promptly_and_replays_no_will_to_a_new_subscription() {
         c.connect(5, Connect::clean("truck"));
         c.within(PROMPTLY_MS, "the long poll", |_| status.ready().is_some_and(|status| status.unwrap().online))?;
         c.expect_payloads(&phone, &[])
-    });
+    };
+    // This SUBSCRIBE advances the cursor itself, which hides the mutant.
+    passes(Setup::default(), |c| script(c, "devices/phone"));
+    catches(Mutant::FeedUnfilteredFromOldCursor, Setup::default(), |c| script(c, "$events/client_disconnected"));
 }
 
 #[test]
