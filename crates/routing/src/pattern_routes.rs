@@ -18,7 +18,7 @@ pub struct PatternMatch {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PatternRoutes {
     /// The wildcard filter of each key of `announcers`.
-    table: SubscriptionTable<Arc<IdPattern>, ()>,
+    table: SubscriptionTable<Arc<IdPattern>, Destinations>,
     announcers: BTreeMap<Arc<IdPattern>, Announcers>,
 }
 
@@ -28,6 +28,22 @@ struct Announcers {
     nodes: BTreeMap<NodeId, bool>,
     /// The value is true if the route also matches QoS 0 messages.
     inboxes: BTreeMap<InboxGroup, bool>,
+}
+
+/// The announcers of a pattern, selected by QoS in advance, because every message to a device reads them.
+#[derive(Clone, Debug)]
+struct Destinations {
+    qos_0: (Vec<NodeId>, Vec<InboxGroup>),
+    higher_qos: (Vec<NodeId>, Vec<InboxGroup>),
+}
+
+impl Destinations {
+    fn of(Announcers { nodes, inboxes }: &Announcers) -> Self {
+        Destinations {
+            qos_0: (keys_where(nodes, |_| true), keys_where(inboxes, |queues_qos_0| queues_qos_0)),
+            higher_qos: (keys_where(nodes, |qos_0_only| !qos_0_only), keys_where(inboxes, |_| true)),
+        }
+    }
 }
 
 impl PatternRoutes {
@@ -56,7 +72,7 @@ impl PatternRoutes {
             self.announcers.remove(pattern);
             self.table.remove_all(pattern);
         } else {
-            self.table.add(Arc::clone(pattern), pattern.wildcard_filter(), ());
+            self.table.add(Arc::clone(pattern), pattern.wildcard_filter(), Destinations::of(announcers));
         }
         result
     }
@@ -70,18 +86,10 @@ impl PatternRoutes {
         mut on_qos_0_route: impl FnMut(InboxGroup),
     ) -> Vec<PatternMatch> {
         let mut found: Vec<PatternMatch> = Vec::new();
-        if self.announcers.is_empty() {
-            return found;
-        }
-        let is_qos_0 = qos == QoS::AtMostOnce;
-        self.table.for_each_match(topic, |pattern, ()| {
-            let Some((announcers, client_id)) = self.announcers.get(pattern).zip(pattern.client_id_in(topic)) else {
-                return;
-            };
-            keys_where(&announcers.inboxes, |queues_qos_0| queues_qos_0).for_each(&mut on_qos_0_route);
-            let mut nodes = Vec::with_capacity(announcers.nodes.len());
-            nodes.extend(keys_where(&announcers.nodes, |qos_0_only| is_qos_0 || !qos_0_only));
-            let inboxes: Vec<_> = keys_where(&announcers.inboxes, |queues_qos_0| queues_qos_0 || !is_qos_0).collect();
+        self.table.for_each_match(topic, |pattern, Destinations { qos_0, higher_qos }| {
+            let Some(client_id) = pattern.client_id_in(topic) else { return };
+            qos_0.1.iter().copied().for_each(&mut on_qos_0_route);
+            let (nodes, inboxes) = if qos == QoS::AtMostOnce { qos_0.clone() } else { higher_qos.clone() };
             if let Some(earlier) = found.iter_mut().find(|earlier| earlier.client_id == client_id) {
                 merge(&mut earlier.nodes, nodes);
                 merge(&mut earlier.inboxes, inboxes);
@@ -100,8 +108,8 @@ fn set_or_remove<K: Ord>(map: &mut BTreeMap<K, bool>, key: K, value: Option<bool
     }
 }
 
-fn keys_where<K: Copy>(map: &BTreeMap<K, bool>, test: impl Fn(bool) -> bool) -> impl Iterator<Item = K> {
-    map.iter().filter(move |(_, value)| test(**value)).map(|(key, _)| *key)
+fn keys_where<K: Copy>(map: &BTreeMap<K, bool>, test: impl Fn(bool) -> bool) -> Vec<K> {
+    map.iter().filter(|(_, value)| test(**value)).map(|(key, _)| *key).collect()
 }
 
 fn merge<T: Ord>(sorted: &mut Vec<T>, more: Vec<T>) {
