@@ -7,7 +7,7 @@ pub(crate) mod inbox;
 pub(crate) mod store;
 
 use crate::{
-    client_session::{ClientSession, DetachOutcome, SessionClaim, SessionIdentity},
+    client_session::{ClientSession, SessionClaim, SessionIdentity, lifecycle::DetachOutcome},
     connection::{Connection, registry::Registry},
     delivery::shared::SharedDispatcher,
     inboxes::Inboxes,
