@@ -79,6 +79,10 @@ pub enum Mutant {
     PatternNotAwaited,
     /// A snapshot of a node's routes omits its patterns.
     SnapshotWithoutPatterns,
+    /// A node sends no messages to a peer until it has a snapshot of the peer's routes.
+    UnknownRoutesMatchNothing,
+    /// A SUBACK keeps waiting for a former owner that has been fenced.
+    FencedOwnerAwaited,
     /// A SUBACK waits only for the owner of the claim that its connection replaced, not for earlier owners.
     OnlyLastOwnerConfirms,
     /// An inbox group records its routes as known to all nodes without waiting for them.

@@ -4,7 +4,7 @@
 //! peer is live. A node that starts a new incarnation invalidates the routes it received earlier, because peers did not
 //! wait for its acknowledgements while it was considered dead.
 
-use rollcall_contracts::{FanOut, NodeDelivery, UnservedGroup, WillRecipients};
+use rollcall_contracts::{FanOut, NodeDelivery, UnservedGroup, WillRecipients, mutants::Mutant};
 use rollcall_inbox::{MemberChoice, Recipients};
 use rollcall_mesh::ItemOutcome;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart};
@@ -205,7 +205,12 @@ impl RemoteRoutes {
     }
 
     pub(crate) fn unresolved_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
-        self.routes.matching_routes_unresolved(topic, qos)
+        let mut matches = self.routes.matching_routes_unresolved(topic, qos);
+        if Mutant::UnknownRoutesMatchNothing.is_on() {
+            let unknown = std::mem::take(&mut matches.unannounced);
+            matches.nodes.retain(|node| !unknown.contains(node));
+        }
+        matches
     }
 
     /// Selects a node or inbox group that has not been tried yet, for a shared-subscription message that could not be

@@ -71,7 +71,7 @@ impl RevocationNotifier {
         let _permit = permits.acquire().await;
         let retired = async {
             let mut position = self.groups.cluster().replica().watch();
-            while !self.is_retired(to) {
+            while !self.is_retired(to) || Mutant::FencedOwnerAwaited.is_on() {
                 let _ = position.changed().await;
             }
         };

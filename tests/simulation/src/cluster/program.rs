@@ -31,10 +31,11 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
     let connections = Connections::default();
     let Some(replication) = boot.replication(&connections).await else { return };
     let lease_ms = changed_lease_ms.filter(|_| boot.number > 1).unwrap_or(boot.common.founding.lease_ms);
+    let identity = boot.identity();
     let config = MemberConfig {
-        directory: boot.founder().directory,
-        addresses: boot.founder().addresses.clone(),
-        process: ProcessIdentity::new(boot.number, &boot.founder().name.0, boot.number),
+        directory: identity.directory,
+        addresses: identity.addresses,
+        process: ProcessIdentity::new(boot.number, &identity.name.0, boot.number),
         lease: LeaseTerms::new(lease_ms).unwrap(),
         rates: PerRate::default(),
         capacities: PerCapacity::default(),
@@ -51,7 +52,7 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
     replication.follow_inbox_routes(forwarder.routes());
     replication.filter_feeds(forwarder.clone(), gate.clone());
     let broker = Broker::new(
-        BrokerConfig { node_name: boot.founder().name.0.clone(), ..broker },
+        BrokerConfig { node_name: identity.name.0, ..broker },
         Dependencies {
             store: replication.presence().clone(),
             lease: gate.clone(),

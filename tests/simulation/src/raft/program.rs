@@ -52,7 +52,7 @@ pub(super) async fn run(boot: Boot, history: History, load: Arc<AtomicBool>) {
 
 async fn register(boot: &Boot, replication: &Replication) -> Incarnation {
     let mut after = replication.groups().cluster().replica().read().state.last_incarnation(boot.me);
-    let member = boot.founder();
+    let member = boot.identity();
     loop {
         let change = ClusterChange::RegisterIncarnation {
             node: boot.me,

@@ -10,16 +10,17 @@ use crate::{
         Pending, Setting, WITHOUT_INBOXES, World,
         journal::Journal,
         network::Cut,
-        node::{Boot, Node},
+        node::{Boot, Node, identity},
         rules::{Action, Calls, Rule},
     },
 };
 use parking_lot::Mutex;
+use rollcall_cluster::{BootstrapMember, ClusterChange, ClusterOutcome};
 use rollcall_forwarding::Forwarder;
 use rollcall_raft::payload::INBOX_FORMAT_VERSION;
 use rollcall_serving::Member;
 use rollcall_types::{GroupId, InboxGroup, NodeId, QoS};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The timeout of a step that must succeed.
 const STEP_TIMEOUT_MS: u64 = 20_000;
@@ -206,6 +207,21 @@ impl Cluster {
         self.kill(node);
         self.world.start(node);
         self.until("the restarted node is ready", |cluster| cluster.is_ready(node));
+    }
+
+    /// Adds a member with an empty disk through node 1, and waits until it is ready. `node` must be the next free id.
+    #[track_caller]
+    pub fn join(&mut self, node: u64) {
+        let BootstrapMember { id, name, directory, addresses } = identity(NodeId(node));
+        let change = ClusterChange::AddMember { name, directory, addresses };
+        let outcome = self.call(1, |member| async move {
+            member.replication.cluster().propose_change(&change, Duration::from_millis(STEP_TIMEOUT_MS)).await
+        });
+        assert!(matches!(outcome, Ok(ClusterOutcome::MemberAdded { node }) if node == id), "{outcome:?}");
+        let joining = self.node(1).new_peer(id);
+        self.world.nodes.insert(id, joining);
+        self.world.start(node);
+        self.until("the new node is ready", |cluster| cluster.is_ready(node));
     }
 
     pub fn isolate(&self, node: u64) {

@@ -26,10 +26,10 @@ use crate::{
         watch::Watch,
     },
 };
-use rollcall_cluster::{BootstrapMember, ClusterBootstrap, DirectoryId, NodeAddresses, planner};
+use rollcall_cluster::{ClusterBootstrap, planner};
 use rollcall_raft::{GroupsConfig, HostedPartition, Replication, payload::INBOX_FORMAT_VERSION};
 use rollcall_storage::simulation;
-use rollcall_types::{GroupId, NodeId, NodeName, Owner, PartitionId};
+use rollcall_types::{GroupId, NodeId, Owner, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -119,20 +119,13 @@ impl World {
         let ids: Vec<NodeId> = (1..=setting.nodes).map(NodeId).collect();
         let holders: Vec<NodeId> = (1..=setting.holders).map(NodeId).collect();
         let placement = planner::initial_placement(&holders, setting.partitions, setting.replicas);
-        let names: BTreeMap<NodeId, NodeName> = ids.iter().map(|id| (*id, NodeName(format!("n{id}")))).collect();
-        let members = ids.iter().map(|id| BootstrapMember {
-            id: *id,
-            name: names[id].clone(),
-            directory: DirectoryId([u8::try_from(id.0).unwrap(); 16]),
-            addresses: NodeAddresses { mesh: format!("n{id}:7400"), mqtt: None, http: None, admin: None, zone: None },
-        });
         let founding = ClusterBootstrap {
             cluster_id: "0".repeat(32),
             name: "simulation".to_owned(),
             partitions: setting.partitions,
             replicas: setting.replicas,
             lease_ms: setting.lease_ms,
-            members: members.collect(),
+            members: ids.iter().copied().map(node::identity).collect(),
             placement: placement.clone(),
             users: Vec::new(),
             policies: Vec::new(),

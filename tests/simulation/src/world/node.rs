@@ -5,13 +5,13 @@
 use crate::world::{chance::Chance, disk::Disk, journal::Journal, links::Links, log::MemoryStores, network::Network};
 use futures_util::future::BoxFuture;
 use rollcall_broker::Connections;
-use rollcall_cluster::{BootstrapMember, ClusterBootstrap};
+use rollcall_cluster::{BootstrapMember, ClusterBootstrap, DirectoryId, NodeAddresses};
 use rollcall_contracts::PeerHandler;
 use rollcall_forwarding::Forwarder;
 use rollcall_raft::{AnyStores, GroupsConfig, Replication};
 use rollcall_serving::{Member, ServeError};
 use rollcall_storage::simulation;
-use rollcall_types::{BootTime, NodeId};
+use rollcall_types::{BootTime, NodeId, NodeName};
 use std::{
     sync::{
         Arc, OnceLock,
@@ -27,6 +27,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Most packets that wait for a process. More are lost, as in a socket that is full.
 const INBOX_MAX: usize = 65_536;
+
+/// Every process has a link to each id up to this one, so that it reaches nodes that join later.
+const NODE_ID_MAX: u64 = 64;
 
 /// The first moment, in milliseconds: no clock begins at zero.
 pub(crate) const BEGIN_MS: u64 = 1_000_000;
@@ -45,6 +48,16 @@ pub(crate) struct Common {
     pub(crate) founding: ClusterBootstrap,
     pub(crate) config: GroupsConfig,
     pub(crate) program: Program,
+}
+
+/// Returns a node's name, directory and addresses.
+pub(crate) fn identity(id: NodeId) -> BootstrapMember {
+    BootstrapMember {
+        id,
+        name: NodeName(format!("n{id}")),
+        directory: DirectoryId([u8::try_from(id.0).unwrap(); 16]),
+        addresses: NodeAddresses { mesh: format!("n{id}:7400"), mqtt: None, http: None, admin: None, zone: None },
+    }
 }
 
 /// A node.
@@ -93,6 +106,11 @@ impl Node {
         Node { id, disk, common, process: None, stopped: None, boots: 0, rate_ppm: PPM, clock_ns: 0 }
     }
 
+    /// Returns a node with an empty disk, and with this node's program and time.
+    pub(crate) fn new_peer(&self, id: NodeId) -> Node {
+        Node { clock_ns: self.clock_ns, ..Node::new(id, self.common.clone()) }
+    }
+
     /// Starts a process on what the disk holds.
     pub(crate) fn start(&mut self) {
         assert!(self.process.is_none(), "node {} runs already", self.id);
@@ -101,7 +119,7 @@ impl Node {
         let seat = Arc::new(Seat::default());
         let (inbox, arriving) = tokio::sync::mpsc::channel(INBOX_MAX);
         self.common.network.listen(self.id, inbox);
-        let members = self.common.founding.members.iter().map(|member| member.id);
+        let members = (1..=NODE_ID_MAX).map(NodeId);
         let links = Arc::new(Links::new(self.id, members, self.common.network.clone(), self.boots << 32));
         let begun = runtime.block_on(async { Instant::now() });
         runtime.spawn(Arc::clone(&links).serve(arriving, Arc::clone(&seat.handler)));
@@ -248,7 +266,7 @@ impl Boot {
             .unwrap();
     }
 
-    pub(crate) fn founder(&self) -> &BootstrapMember {
-        self.common.founding.members.iter().find(|member| member.id == self.me).unwrap()
+    pub(crate) fn identity(&self) -> BootstrapMember {
+        identity(self.me)
     }
 }

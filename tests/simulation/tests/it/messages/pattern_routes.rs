@@ -63,6 +63,18 @@ fn a_suback_after_two_quick_takeovers_waits_for_the_first_owner() {
     });
 }
 
+/// Starts a node, and publishes there before and after it receives the routes of node 5.
+fn publish_around_snapshot(c: &mut Cluster, node: u64, start: fn(&mut Cluster, u64), device: &Client) -> Check {
+    let snapshot = c.hold(Calls::of(Kind::Stream).from(5).to(node));
+    start(c, node);
+    let publisher = c.connect(node, Connect::clean("p"));
+    c.publish(&publisher, TOPIC, "before the snapshot", QOS);
+    c.release(snapshot);
+    c.run(1000);
+    c.publish(&publisher, TOPIC, "after it", QOS);
+    c.expect_payloads(device, &["before the snapshot", "after it"])
+}
+
 #[test]
 fn a_node_that_starts_later_learns_the_patterns_from_a_snapshot() {
     catches(Mutant::SnapshotWithoutPatterns, short_leases(), |c: &mut Cluster| {
@@ -70,27 +82,32 @@ fn a_node_that_starts_later_learns_the_patterns_from_a_snapshot() {
         c.kill(4);
         let device = c.connect(5, Connect::clean("d1"));
         c.subscribe(&device, FILTER, QOS);
-        let snapshot = c.hold(Calls::of(Kind::Stream).from(5).to(4));
-        c.restart(4);
-        let publisher = c.connect(4, Connect::clean("p"));
-        c.publish(&publisher, TOPIC, "before the snapshot", QOS);
-        c.release(snapshot);
-        c.run(1000);
-        c.publish(&publisher, TOPIC, "after it", QOS);
-        c.expect_payloads(&device, &["before the snapshot", "after it"])
+        publish_around_snapshot(c, 4, Cluster::restart, &device)
+    });
+}
+
+#[test]
+fn a_node_that_joins_reaches_folded_subscriptions_before_and_after_its_first_snapshot() {
+    catches(Mutant::UnknownRoutesMatchNothing, Setup::default(), |c: &mut Cluster| {
+        c.fold(5, PATTERN);
+        let device = c.connect(5, Connect::clean("d1"));
+        c.subscribe(&device, FILTER, QOS);
+        publish_around_snapshot(c, 6, Cluster::join, &device)
     });
 }
 
 #[test]
 fn a_device_whose_node_died_subscribes_elsewhere_once_that_node_is_fenced() {
-    passes(short_leases(), |c: &mut Cluster| {
+    catches(Mutant::FencedOwnerAwaited, short_leases(), |c: &mut Cluster| {
         c.fold(4, PATTERN);
         c.fold(5, PATTERN);
         let (publisher, old) = (c.connect(1, Connect::clean("p")), c.connect(4, Connect::clean("d1")));
         c.subscribe(&old, FILTER, QOS);
         c.kill(4);
-        let device = c.connect(5, Connect::clean("d1"));
-        c.subscribe(&device, FILTER, QOS);
+        let device = c.begin_connect(5, Connect::clean("d1"));
+        let suback = device.subscribe(FILTER, QOS);
+        c.wait_until_fenced(4);
+        c.within(PROMPT_MS, "the SUBACK", |_| suback.is_acked())?;
         c.publish(&publisher, TOPIC, "m", QOS);
         c.expect_payloads(&device, &["m"])
     });
