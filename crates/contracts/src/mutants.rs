@@ -37,6 +37,8 @@ pub enum Mutant {
     FormerOwnerNotChecked,
     /// Partition leaders never compare the cluster group's fences with their own.
     FencesForgotten,
+    /// Reconciliation repairs nothing while any partition is unavailable.
+    ReconciliationNeedsAllPartitions,
     /// The leader publishes a due will itself, in addition to the publish that the feed triggers.
     WillFiredByLeaderToo,
     /// A CONNECT ignores the wills that its claim reports.

@@ -5,12 +5,12 @@
 //! The feeds and the releases normally keep both sides equal, so a round checks only a fixed number of sockets and
 //! records, and the mismatches of the previous round. It checks everything while a feed cannot be read, and after a gap
 //! in a feed, a release that could not be queued, or a repair. Scans run outside the async runtime's threads and lock a
-//! partition briefly.
+//! partition briefly. A round skips the partitions that it cannot read.
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_broker::{Broker, ReconcileReport, Reconciler};
-use rollcall_contracts::PresenceStore as _;
+use rollcall_contracts::{PresenceStore as _, mutants::Mutant};
 use rollcall_raft::{Replication, run_blocking};
 use rollcall_types::{ClientId, Epoch, Owner, PartitionId};
 use std::{
@@ -75,7 +75,15 @@ pub(crate) async fn run(
     feeds: Arc<FeedHealth>,
 ) {
     let reconciler = Arc::clone(&broker.reconciler);
-    let mut sweep = Sweep { replication, reconciler, owner, unchecked: Vec::new(), cursors: BTreeMap::new() };
+    let mut sweep = Sweep {
+        replication,
+        reconciler,
+        owner,
+        unchecked: Vec::new(),
+        cursors: BTreeMap::new(),
+        unavailable: BTreeSet::new(),
+        deferred: BTreeSet::new(),
+    };
     let mut is_full = false;
     loop {
         tokio::select! {
@@ -89,12 +97,12 @@ pub(crate) async fn run(
             sweep.unchecked.clear();
             sweep.cursors.clear();
         }
-        // A full round that fails is repeated.
         let Some(found) = sweep.round(if is_full { Budget::FULL } else { Budget::PERIODIC }).await else { continue };
         if found.mismatched > 0 {
             tracing::debug!(?found, "sockets and claims differ");
         }
-        is_full = found.released + found.closed > 0;
+        // A full round that skipped a partition is repeated.
+        is_full = found.released + found.closed > 0 || (is_full && !sweep.unavailable.is_empty());
     }
 }
 
@@ -107,10 +115,14 @@ struct Sweep {
     unchecked: Vec<ClientId>,
     /// The last record scanned in each partition.
     cursors: BTreeMap<PartitionId, ClientId>,
+    /// The partitions that the latest round could not read.
+    unavailable: BTreeSet<PartitionId>,
+    /// The unsettled clients of those partitions. The reconciler forgets the clients that a round does not check.
+    deferred: BTreeSet<ClientId>,
 }
 
 impl Sweep {
-    /// Returns `None` if the claims cannot be read now.
+    /// Returns `None` if a blocking task did not complete.
     async fn round(&mut self, budget: Budget) -> Option<ReconcileReport> {
         if self.unchecked.is_empty() {
             let reconciler = Arc::clone(&self.reconciler);
@@ -121,18 +133,30 @@ impl Sweep {
         let local: BTreeSet<PartitionId> = partitions.filter(|p| groups.readable_replica_of(*p).is_some()).collect();
         let is_remote = |id: &ClientId| !local.contains(&groups.partition_of(id));
         let mut checked = take_sample(&mut self.unchecked, budget, is_remote);
-        checked.extend(self.reconciler.unsettled());
+        self.deferred.extend(self.reconciler.unsettled());
+        checked.extend(self.deferred.iter().cloned());
         let mut by_partition = BTreeMap::<PartitionId, Vec<ClientId>>::new();
         for id in &checked {
             by_partition.entry(groups.partition_of(id)).or_default().push(id.clone());
         }
         let mut claims = Vec::new();
+        self.unavailable.clear();
         for partition in local {
             let clients = by_partition.remove(&partition).unwrap_or_default();
-            claims.extend(self.local_claims(partition, clients, budget.records).await?);
+            if let Some(found) = self.local_claims(partition, clients, budget.records).await {
+                claims.extend(found);
+            } else {
+                self.unavailable.insert(partition);
+            }
         }
         let remote: Vec<ClientId> = by_partition.into_values().flatten().collect();
-        claims.extend(self.remote_claims(&remote).await?);
+        claims.extend(self.remote_claims(&remote).await);
+        if Mutant::ReconciliationNeedsAllPartitions.is_on() && !self.unavailable.is_empty() {
+            return None;
+        }
+        // A socket whose claim could not be read is not a mismatch.
+        checked.retain(|id| !self.unavailable.contains(&groups.partition_of(id)));
+        self.deferred.retain(|id| self.unavailable.contains(&groups.partition_of(id)));
         let reconciler = Arc::clone(&self.reconciler);
         run_blocking(move || reconciler.reconcile(checked, claims)).await.ok()
     }
@@ -174,22 +198,30 @@ impl Sweep {
         Some(claims)
     }
 
-    /// Sends a status query for each client that has a socket, and returns the claims that match their socket.
-    async fn remote_claims(&self, clients: &[ClientId]) -> Option<Vec<(ClientId, Epoch)>> {
-        let name = self.replication.groups().name_of(self.owner.node);
+    /// Sends a status query for each client that has a socket, and returns the claims that match their socket. A
+    /// failed query marks its partition as unavailable, so that later batches do not wait for it again.
+    async fn remote_claims(&mut self, clients: &[ClientId]) -> Vec<(ClientId, Epoch)> {
+        let groups = Arc::clone(self.replication.groups());
+        let name = groups.name_of(self.owner.node);
         let mut claims = Vec::new();
         for batch in clients.chunks(QUERY_CONCURRENCY) {
-            let held: Vec<_> =
-                batch.iter().filter_map(|id| Some((id.clone(), self.reconciler.epoch_of(id)?))).collect();
+            let held: Vec<_> = batch
+                .iter()
+                .filter(|id| !self.unavailable.contains(&groups.partition_of(id)))
+                .filter_map(|id| Some((id.clone(), self.reconciler.epoch_of(id)?)))
+                .collect();
             let statuses = join_all(held.iter().map(|(id, _)| self.replication.presence().status(id.clone()))).await;
             for ((client_id, epoch), status) in held.into_iter().zip(statuses) {
-                let status = status.ok()?;
+                let Ok(status) = status else {
+                    self.unavailable.insert(groups.partition_of(&client_id));
+                    continue;
+                };
                 if status.online && status.epoch == Some(epoch) && status.node == name {
                     claims.push((client_id, epoch));
                 }
             }
         }
-        Some(claims)
+        claims
     }
 }
 

@@ -6,6 +6,7 @@ mod broken_rules;
 mod fleet_mutants;
 mod messages;
 mod raft;
+mod reconciliation;
 mod seeds;
 mod sinks;
 mod sources;
