@@ -1,13 +1,16 @@
 //! Messages queued for offline sessions, which must all be delivered after the fault. What does not belong here: faults.
 
+use crate::placement::PARTITIONS;
 use rollcall_test_cluster::mqtt::properties::{SESSION_EXPIRY, interval};
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Packet, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Enough client ids to meet every inbox group.
-const SESSIONS: usize = 12;
+/// Equal for all inbox groups, so that a node stores a known amount whichever groups it holds.
+const SESSIONS_PER_GROUP: usize = 4;
+/// The client ids among which the sessions are chosen.
+const CANDIDATES_MAX: usize = 100;
 /// Unacknowledged bytes of the publisher. A larger burst could cost a healthy node its lease on a small machine.
 const WINDOW_BYTES: usize = 500_000;
 /// A failover, on a busy machine.
@@ -25,7 +28,11 @@ pub(crate) struct Backlog {
 impl Backlog {
     /// Creates the sessions, without messages.
     pub(crate) fn subscribe(cluster: &Cluster, name: &str) -> Backlog {
-        let ids: Vec<String> = (0..SESSIONS).map(|number| format!("{name}-{number}")).collect();
+        let mut ids: Vec<String> = Vec::new();
+        for partition in 0..u32::from(PARTITIONS) {
+            let candidates = (0..CANDIDATES_MAX).map(|number| format!("{name}-{number}"));
+            ids.extend(candidates.filter(|id| cluster.answer(0, id).partition == partition).take(SESSIONS_PER_GROUP));
+        }
         for id in &ids {
             subscribe_and_leave(cluster, 0, &session(id, LONG_EXPIRY_S), id);
         }

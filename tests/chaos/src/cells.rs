@@ -375,7 +375,7 @@ impl Cell {
                 cluster.nodes[target].resume();
             }
             Kind::PowerLoss => {
-                cluster.disks.iter().for_each(rollcall_test_cluster::disk::Disk::cut_power);
+                rollcall_test_cluster::disk::Disk::cut_power_of_all(&cluster.disks);
                 cluster.nodes.iter_mut().for_each(rollcall_test_cluster::node::Node::kill);
                 cluster.disks.iter().for_each(rollcall_test_cluster::disk::Disk::restore_power);
                 cluster.nodes.iter_mut().for_each(rollcall_test_cluster::node::Node::start);

@@ -21,7 +21,7 @@ const IDLE_BEFORE_CRASH: Duration = Duration::from_secs(6);
 const DOWNTIME: Duration = Duration::from_secs(5);
 const LATE_MAX: Duration = Duration::from_secs(4);
 /// Enough client ids and topics to meet every group.
-const DEVICES: usize = 8;
+const DEVICES: usize = 12;
 const LEADS_AGAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Keeps a node down while the cluster is idle, and waits until it leads again: it has seen no entry being written.

@@ -28,7 +28,7 @@ pub enum LastingFault {
 pub(crate) fn strike(fault: LastingFault, cluster: &mut Cluster, target: usize, backlog: &mut Backlog) {
     // In a larger cluster, the target stores only the sessions of its own groups.
     let shares = cluster.nodes.len().div_ceil(REPLICAS).min(PARTITIONS.into()) as u16;
-    let messages = if fault == LastingFault::DiskHung { QUEUE_FILLING_MESSAGES * shares } else { 1 };
+    let messages = shares * if fault == LastingFault::DiskHung { QUEUE_FILLING_MESSAGES } else { 1 };
     let mut endure = |cluster: &Cluster| {
         let began = Instant::now();
         backlog.queue(cluster, cluster.others(target)[0], messages, LARGE_BYTES);

@@ -58,9 +58,9 @@ impl Placement {
     pub(crate) fn choose(&self, target: Target, cluster: &Cluster, random: &mut StdRng) -> usize {
         let candidates: Vec<usize> = match target {
             Target::Leader => return cluster.leader(),
-            Target::InboxLeader => return inbox_leader(cluster),
+            Target::InboxLeader => return self.inbox_leader(cluster),
             Target::Follower => self.followers(cluster.leader()),
-            Target::InboxFollower => self.neighbours(inbox_leader(cluster))[..REPLICAS - 1].to_vec(),
+            Target::InboxFollower => self.neighbours(self.inbox_leader(cluster))[..REPLICAS - 1].to_vec(),
             Target::PartitionLeader => self.replicas.iter().map(|replicas| replicas[0]).collect(),
         };
         candidates[random.random_range(0..candidates.len())]
@@ -96,13 +96,15 @@ impl Placement {
         homes.sort_unstable();
         homes
     }
-}
 
-fn inbox_leader(cluster: &Cluster) -> usize {
-    deadline::until("a node leads an inbox group", READY_WITHIN, || {
-        let counts = (0..cluster.nodes.len()).map(|node| (admin::inbox_groups_led_by(cluster, node), node));
-        counts.filter(|(count, _)| *count > 0).max().map(|(_, node)| node).ok_or_else(|| "none does".to_owned())
-    })
+    /// Considers only preferred leaders, because any other node soon transfers its leadership.
+    fn inbox_leader(&self, cluster: &Cluster) -> usize {
+        deadline::until("a node leads an inbox group", READY_WITHIN, || {
+            let preferred = self.replicas.iter().map(|replicas| replicas[0]);
+            let counts = preferred.map(|node| (admin::inbox_groups_led_by(cluster, node), node));
+            counts.filter(|(count, _)| *count > 0).max().map(|(_, node)| node).ok_or_else(|| "none does".to_owned())
+        })
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ const SIZE_BYTES: u64 = 256 * 1024 * 1024;
 
 /// `EXT4_IOC_SHUTDOWN` with the flag that flushes no journal. There is no safe call for it in Rust, hence Python.
 const CUT: &str = "import fcntl, os, struct, sys
-fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
+for mount in sys.argv[1:]: fcntl.ioctl(os.open(mount, os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
 /// Inverts a file's blocks in the image. `FIBMAP` is ioctl 1, and `FIGETBSZ` is 2.
 const INVERT: &str = "import fcntl, os, struct, sys
@@ -47,7 +47,15 @@ impl Disk {
 
     /// Cuts the power: from now on the file system gives errors, and what was not synced is lost.
     pub fn cut_power(&self) {
-        run("python3", &["-c", CUT, &text(&self.mount)]).expect("the shutdown ioctl works");
+        Self::cut_power_of_all(std::slice::from_ref(self));
+    }
+
+    /// Cuts the power of several disks from one process. Starting a process for each would take seconds under load.
+    pub fn cut_power_of_all(disks: &[Disk]) {
+        let mounts: Vec<String> = disks.iter().map(|disk| text(&disk.mount)).collect();
+        let mut arguments = vec!["-c", CUT];
+        arguments.extend(mounts.iter().map(String::as_str));
+        run("python3", &arguments).expect("the shutdown ioctl works");
     }
 
     /// Every write hangs while this runs, as during a backup with `fsfreeze`.
