@@ -5,13 +5,19 @@ use super::{
     default_cluster, scale,
     usage::{self, MIB},
 };
-use rollcall_test_cluster::{Cluster, config::ADMIN};
+use rollcall_test_cluster::{Cluster, config::ADMIN, metrics};
 
 /// The rate of the whole fleet. Seven nodes on two cores sustain it beside the connects.
 const MESSAGES_PER_SECOND: u64 = 200;
 
 fn memory(cluster: &Cluster) -> u64 {
     usage::measure(cluster).iter().map(|node| node.memory).sum()
+}
+
+fn folded_subscriptions(cluster: &Cluster) -> f64 {
+    let admins = cluster.nodes.iter().map(|node| node.addresses.admin);
+    let samples = admins.flat_map(|admin| metrics::samples(admin, "rollcall_inbox_subscriptions").unwrap_or_default());
+    samples.filter(|sample| sample.labels.contains("folded")).map(|sample| sample.value).sum()
 }
 
 #[test]
@@ -34,6 +40,7 @@ fn after_a_node_is_killed_every_status_is_right_and_every_acknowledged_message_a
         idle / MIB,
         loaded / MIB
     );
+    println!("subscriptions that a pattern route covers: {}", folded_subscriptions(&cluster));
 
     // The cluster group's leader is the worst node to lose, because all leases depend on it.
     let victim = cluster.leader();
