@@ -53,6 +53,8 @@ pub enum Mutant {
     LaterRecipientsNotFlushed,
     /// A node adds a route before it has read the wills that are already due.
     SubscribesBehindFeed,
+    /// A forwarded message is delivered to a session that resumed after it was sent.
+    ForwardingDelayIgnored,
     /// Due wills are never published.
     WillsForgotten,
     /// After a failed read, a feed reader reads its last entries again.

@@ -34,7 +34,7 @@ impl StreamReceiver {
         reduce_expiry(&mut message.properties, waited);
         self.received.increment(1);
         let LocalDeliveryOutcome { unserved, ack_delay, rejected } =
-            self.delivery.deliver_part(Arc::new(message), part);
+            self.delivery.deliver_forwarded(Arc::new(message), part, waited);
         // If delivery failed, report the failure instead of a backpressure delay. Redirecting the message to another
         // node already slows the publisher.
         match ack_delay {
@@ -89,7 +89,7 @@ impl StreamItemHandler for StreamReceiver {
     }
 }
 
-/// Reduces a message's expiry by the time it waited on the sending node (MQTT-3.3.2-6). Rounds down to whole seconds,
+/// Reduces a message's expiry by the time it took to reach this node (MQTT-3.3.2-6). Rounds down to whole seconds,
 /// so that no message expires early.
 fn reduce_expiry(properties: &mut MessageProperties, waited: Duration) {
     if let Some(expiry_s) = &mut properties.expiry_s {

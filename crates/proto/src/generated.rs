@@ -1455,10 +1455,12 @@ pub struct StreamBatch {
     /// so a batch delayed on another network path cannot restart the stream. Absent if the sender never uses relays.
     #[prost(uint64, optional, tag = "5")]
     pub after: ::core::option::Option<u64>,
-    /// How long each item was queued at the sender, in milliseconds, for message expiry. Empty if no item was queued for
-    /// long.
+    /// How long each item was queued at the sender, in milliseconds. Empty if no item was queued for long.
     #[prost(uint32, repeated, tag = "6")]
     pub waited_ms: ::prost::alloc::vec::Vec<u32>,
+    /// The batch was sent no later than this reading of StreamAck.clock_us. Absent until the stream has reported one.
+    #[prost(uint64, optional, tag = "7")]
+    pub sent_by_us: ::core::option::Option<u64>,
 }
 /// Acknowledges the stream items that the receiver has accepted.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1480,6 +1482,9 @@ pub struct StreamAck {
     /// The receiver's current stream id. Before its first stream, this is a random value that the receiver chose.
     #[prost(uint64, tag = "5")]
     pub stream: u64,
+    /// The receiver's monotonic clock, in microseconds from an arbitrary start. Absent before release 0.4.0.
+    #[prost(uint64, optional, tag = "6")]
+    pub clock_us: ::core::option::Option<u64>,
 }
 /// The receiver's response to one stream item.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

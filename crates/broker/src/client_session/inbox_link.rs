@@ -10,11 +10,11 @@ use rollcall_types::{Epoch, InboxGroup, Incarnation};
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64},
     },
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 /// The state that this node's connections share for one inbox group. A connection appears in each work list at most
@@ -48,6 +48,8 @@ pub(crate) struct InboxLink {
     pub(crate) incarnation: Incarnation,
     /// The epoch at which the session started.
     pub(crate) session: Epoch,
+    /// When the connection began to accept QoS 0 messages, before its CONNACK. Unset for a new session.
+    pub(crate) resumed_at: OnceLock<Instant>,
     /// A token that is cancelled once the client's latest QoS 2 message is proposed to the inbox group. Operations that
     /// must follow that message wait for the token.
     pub(crate) qos_2_proposed: Mutex<Option<CancellationToken>>,
@@ -111,6 +113,7 @@ impl InboxLink {
             attachment,
             incarnation,
             session: Epoch(0),
+            resumed_at: OnceLock::new(),
             qos_2_proposed,
             retained_copies,
             has_qos_0,

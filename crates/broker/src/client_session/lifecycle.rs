@@ -23,6 +23,9 @@ impl ClientSession {
         if inner.ended || inner.expires_at.is_some_and(|until| now >= until) {
             return false;
         }
+        if let Some(link) = self.inbox.as_ref().filter(|link| link.session != served.epoch) {
+            link.resumed_at.get_or_init(tokio::time::Instant::now);
+        }
         inner.claimed_expiry_s = terms.session_expiry_s;
         inner.session.attach(terms);
         inner.connection_number = Some(holder);

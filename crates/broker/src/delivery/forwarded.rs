@@ -1,7 +1,10 @@
 //! Delivers the messages that other nodes forward to this node.
 
-use crate::{client_session::backpressure::Backpressure, delivery::LocalDelivery, metrics::DropReason};
-use rollcall_contracts::{DeliveryTarget, LocalDeliveryOutcome, MessageFields, NodeDelivery};
+use crate::{
+    client_session::backpressure::Backpressure, delivery::LocalDelivery, metrics::DropReason,
+    subscriptions::matching::MatchedSession,
+};
+use rollcall_contracts::{DeliveryTarget, LocalDeliveryOutcome, MessageFields, NodeDelivery, mutants::Mutant};
 use rollcall_types::Message;
 use std::{sync::Arc, time::Duration};
 
@@ -14,13 +17,22 @@ impl DeliveryTarget for LocalDelivery {
     }
 
     fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> LocalDeliveryOutcome {
+        self.deliver_forwarded(message, part, Duration::ZERO)
+    }
+
+    fn deliver_forwarded(&self, message: Arc<Message>, part: &NodeDelivery, age: Duration) -> LocalDeliveryOutcome {
         if *part == NodeDelivery::none() {
             let rejected = !self.place_barriers(&message);
             return LocalDeliveryOutcome { rejected, ..LocalDeliveryOutcome::default() };
         }
         let (mut slow, publisher) = (Backpressure::default(), part.publisher.as_ref());
-        let unserved =
-            self.deliver(&message, &MessageFields::inline(&message, publisher), None, part, &mut slow).unserved;
+        let mut matches =
+            self.subscriptions.matching_sessions(&message, &MessageFields::inline(&message, publisher), None, part);
+        if !age.is_zero() && !Mutant::ForwardingDelayIgnored.is_on() {
+            matches.sessions.retain(|one| !may_have_received(one, age));
+            matches.undecided.retain(|(one, _)| !may_have_received(one, age));
+        }
+        let unserved = self.deliver_matches(&message, matches, part, &mut slow).unserved;
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
         // The sending node can retry only the shared subscriptions that it listed in its request, so the message counts
         // as dropped for the others.
@@ -31,4 +43,11 @@ impl DeliveryTarget for LocalDelivery {
         }
         LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected }
     }
+}
+
+/// Returns true if the session resumed after the message was sent, so that its previous node may have delivered another
+/// copy. This affects only QoS 0, because the inbox delivers the rest. A shared subscription gets a single copy.
+fn may_have_received(matched: &MatchedSession, age: Duration) -> bool {
+    let resumed_at = matched.session.inbox.as_ref().and_then(|link| link.resumed_at.get());
+    matched.group.is_none() && resumed_at.is_some_and(|at| at.elapsed() < age)
 }

@@ -156,8 +156,17 @@ impl LocalDelivery {
         part: &NodeDelivery,
         slow: &mut Backpressure,
     ) -> DeliverySummary {
-        let Matches { mut sessions, undecided, matched } =
-            self.subscriptions.matching_sessions(message, check, from, part);
+        self.deliver_matches(message, self.subscriptions.matching_sessions(message, check, from, part), part, slow)
+    }
+
+    fn deliver_matches(
+        &self,
+        message: &Arc<Message>,
+        matches: Matches,
+        part: &NodeDelivery,
+        slow: &mut Backpressure,
+    ) -> DeliverySummary {
+        let Matches { mut sessions, undecided, matched } = matches;
         self.defer(message, part, (&mut sessions, undecided), slow);
         // A member may have unsubscribed since the publisher's node chose this node.
         let missing = |named: &&Arc<str>| !sessions.iter().any(|one| one.group.as_ref() == Some(*named));

@@ -282,4 +282,9 @@ pub trait DeliveryTarget: Send + Sync + 'static {
 
     /// Delivers to the local subscribers that `part` selects; other nodes deliver to the rest. Never blocks.
     fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> LocalDeliveryOutcome;
+
+    /// Like [`Self::deliver_part`], for a message that another node sent at least `age` ago.
+    fn deliver_forwarded(&self, message: Arc<Message>, part: &NodeDelivery, _age: Duration) -> LocalDeliveryOutcome {
+        self.deliver_part(message, part)
+    }
 }

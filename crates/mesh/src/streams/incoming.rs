@@ -4,18 +4,19 @@
 //! A delayed batch is ignored, because its sequence numbers were already delivered or its stream was replaced. A new
 //! stream must name the stream that it replaces, so the same stream can never start twice.
 
-use crate::limits::STREAM_RESPONSES_MAX;
+use crate::{limits::STREAM_RESPONSES_MAX, streams::peer_clock::micros};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
 use rollcall_proto::{SlowItem, StreamAck, StreamAnswer, StreamBatch};
 use rollcall_types::NodeId;
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 /// Handles the items that peers send on their streams.
 pub trait StreamItemHandler: Send + Sync + 'static {
     /// Handles one item from a peer's stream. Must not block. The items of one peer are handled sequentially. `waited`
-    /// is the time that the item spent in the sender's queue.
+    /// is a lower bound of the time that the item spent in the sender's queue and in flight.
     ///
     /// If the handler requests a restart of the stream, the item is not consumed. The sender first sends the items that
     /// initialize a new stream, then this item again.
@@ -42,6 +43,8 @@ pub struct IncomingStreams {
     /// The placeholder stream id for a peer that has not started a stream. It is random, so it differs between
     /// processes.
     initial_stream_id: u64,
+    /// The start of the clock that acknowledgements report.
+    created_at: Instant,
     /// The receive position in each peer's stream. Entries are never removed while the process runs.
     peers: Mutex<BTreeMap<NodeId, Arc<Mutex<StreamCursor>>>>,
 }
@@ -60,17 +63,29 @@ impl StreamCursor {
         StreamCursor { stream, next: 1, restart_requested: false, responses: BTreeMap::new() }
     }
 
-    fn ack(&self, slow: Vec<SlowItem>) -> StreamAck {
+    fn ack(&self, slow: Vec<SlowItem>, clock_us: u64) -> StreamAck {
         let answer = |(number, answer): (&u64, &Bytes)| StreamAnswer { number: *number, answer: answer.clone() };
         let answers = self.responses.iter().map(answer).collect();
-        StreamAck { next: self.next, start_over: self.restart_requested, answers, slow, stream: self.stream }
+        StreamAck {
+            next: self.next,
+            start_over: self.restart_requested,
+            answers,
+            slow,
+            stream: self.stream,
+            clock_us: Some(clock_us),
+        }
     }
 }
 
 impl IncomingStreams {
     #[must_use]
     pub fn new(handler: Arc<dyn StreamItemHandler>) -> Self {
-        IncomingStreams { handler, initial_stream_id: rand::random(), peers: Mutex::default() }
+        IncomingStreams {
+            handler,
+            initial_stream_id: rand::random(),
+            created_at: Instant::now(),
+            peers: Mutex::default(),
+        }
     }
 
     /// Handles one `Stream` call and returns the encoded acknowledgement. The function is synchronous, so a cancelled
@@ -91,6 +106,8 @@ impl IncomingStreams {
         }
         place.responses = place.responses.split_off(&batch.settled);
         let mut slow = Vec::new();
+        let clock_us = micros(self.created_at.elapsed());
+        let in_flight = Duration::from_micros(batch.sent_by_us.map_or(0, |sent| clock_us.saturating_sub(sent)));
         let waited = batch.waited_ms.into_iter().map(|ms| Duration::from_millis(u64::from(ms)));
         let waited = waited.chain(iter::repeat(Duration::ZERO));
         for ((number, item), waited) in (batch.first..).zip(batch.items).zip(waited) {
@@ -100,7 +117,7 @@ impl IncomingStreams {
             if number < place.next {
                 continue;
             }
-            match self.handler.handle_item(from, item, waited) {
+            match self.handler.handle_item(from, item, waited + in_flight) {
                 ItemOutcome::Accepted => place.next += 1,
                 ItemOutcome::Throttled(wait) => {
                     let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
@@ -116,7 +133,7 @@ impl IncomingStreams {
                 ItemOutcome::Restart => place.restart_requested = true,
             }
         }
-        Ok(encode(&place.ack(slow)))
+        Ok(encode(&place.ack(slow, clock_us)))
     }
 }
 
@@ -161,7 +178,10 @@ mod tests {
 
     fn ack(streams: &IncomingStreams, stream: u64, first: u64, items: &[&'static str]) -> StreamAck {
         let items = items.iter().map(|item| Bytes::from_static(item.as_bytes())).collect();
-        acknowledged(streams, StreamBatch { stream, first, items, settled: first, after: None, waited_ms: Vec::new() })
+        acknowledged(
+            streams,
+            StreamBatch { stream, first, items, settled: first, after: None, ..StreamBatch::default() },
+        )
     }
 
     #[test]
@@ -210,7 +230,7 @@ mod tests {
             let items = items.iter().map(|item| Bytes::from_static(item.as_bytes())).collect();
             acknowledged(
                 &streams,
-                StreamBatch { stream, first: 1, items, settled: 1, after: Some(after), waited_ms: Vec::new() },
+                StreamBatch { stream, first: 1, items, settled: 1, after: Some(after), ..StreamBatch::default() },
             )
         };
         let unknown = begin(7, 0, &["a"]);
@@ -232,7 +252,7 @@ mod tests {
             items: Vec::new(),
             settled: 1,
             after: Some(unknown.stream),
-            waited_ms: Vec::new(),
+            ..StreamBatch::default()
         };
         let ack = StreamAck::decode(restarted.handle_batch(PEER, late.encode_to_vec().into()).unwrap()).unwrap();
         assert!(ack.start_over && ack.stream != unknown.stream, "a process that started since is another one: {ack:?}");
@@ -245,7 +265,7 @@ mod tests {
             let items = items.iter().map(|item| Bytes::from_static(item.as_bytes())).collect();
             let ack = acknowledged(
                 &streams,
-                StreamBatch { stream: 7, first, items, settled, after: None, waited_ms: Vec::new() },
+                StreamBatch { stream: 7, first, items, settled, after: None, ..StreamBatch::default() },
             );
             ack.answers.into_iter().map(|one| (one.number, one.answer)).collect::<Vec<_>>()
         };
@@ -274,8 +294,14 @@ mod tests {
         let streams = IncomingStreams::new(Arc::new(Notes::default()));
         let many = STREAM_RESPONSES_MAX as u64;
         let items = |count: u64| (0..count).map(|_| Bytes::from_static(b"?")).collect::<Vec<_>>();
-        let batch =
-            |first, items| StreamBatch { stream: 7, first, items, settled: first, after: None, waited_ms: Vec::new() };
+        let batch = |first, items| StreamBatch {
+            stream: 7,
+            first,
+            items,
+            settled: first,
+            after: None,
+            ..StreamBatch::default()
+        };
         let ack = acknowledged(&streams, batch(1, items(many + 3)));
         assert_eq!(ack.next, many + 1, "the rest is not taken yet");
         let ack = acknowledged(&streams, batch(ack.next, items(3)));

@@ -2,6 +2,7 @@
 
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
+mod peer_clock;
 pub(crate) mod queue;
 #[cfg(test)]
 mod reordering_test;

@@ -9,6 +9,7 @@
 use crate::{
     limits::{STREAM_ACK_TIMEOUT, STREAM_BATCHES_IN_FLIGHT, STREAM_ITEM_BYTES_MAX, STREAM_RETRY_DELAY},
     streams::{
+        peer_clock::PeerClock,
         queue::{EnqueueError, PendingReceipt, StreamQueue},
         transport::StreamTransport,
     },
@@ -23,6 +24,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Provides the items that a peer must receive first whenever a stream starts or restarts.
@@ -153,13 +155,14 @@ async fn run(
     let mut ways = mesh.next_hops();
     let start_over = || queue.restart(rand::random(), opening.initial_items(peer));
     start_over();
+    let mut clock = PeerClock::default();
     loop {
         let Ok(way) = ways.wait_for(|ways| ways.contains_key(&peer)).await.map(|ways| ways.get(&peer).copied()) else {
             return;
         };
         let changed = async { ways.wait_for(|ways| ways.get(&peer).copied() != way).await.is_ok() };
         let halt = tokio::select! {
-            halt = send(&*mesh, peer, &queue) => halt,
+            halt = send(&*mesh, peer, &queue, &mut clock) => halt,
             // Calls in flight on the old route may never receive a response.
             exists = changed => if exists { StopReason::Retransmit } else { return },
         };
@@ -169,6 +172,8 @@ async fn run(
                 // keeps requesting restarts until that state arrives.
                 tokio::time::sleep(STREAM_RETRY_DELAY).await;
                 start_over();
+                // The receiver may be a new process.
+                clock = PeerClock::default();
             }
             StopReason::Retransmit => {
                 tokio::time::sleep(STREAM_RETRY_DELAY).await;
@@ -179,21 +184,23 @@ async fn run(
 }
 
 /// Sends batches until a retransmission or a restart is needed.
-async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue) -> StopReason {
+async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue, clock: &mut PeerClock) -> StopReason {
     let mut in_flight = FuturesOrdered::new();
     loop {
         while in_flight.len() < STREAM_BATCHES_IN_FLIGHT
             && (in_flight.is_empty() || queue.has_urgent_items())
-            && let Some((batch, behind)) = queue.next_batch()
+            && let Some((mut batch, behind)) = queue.next_batch()
         {
+            let sent_at = Instant::now();
+            batch.sent_by_us = clock.upper_bound_us(sent_at);
             let payload = Bytes::from(batch.encode_to_vec());
             match mesh.send_batch(peer, payload, STREAM_ACK_TIMEOUT) {
-                Ok(answer) => in_flight.push_back(async move { (behind, answer.await) }),
+                Ok(answer) => in_flight.push_back(async move { (behind, sent_at, answer.await) }),
                 Err(_) => return StopReason::Retransmit,
             }
         }
         let has_room = in_flight.len() < STREAM_BATCHES_IN_FLIGHT;
-        let (behind, outcome) = tokio::select! {
+        let (behind, sent_at, outcome) = tokio::select! {
             Some(answered) = in_flight.next() => answered,
             () = queue.item_queued.notified(), if has_room => continue,
         };
@@ -201,6 +208,9 @@ async fn send(mesh: &dyn StreamTransport, peer: NodeId, queue: &StreamQueue) -> 
             Ok(Ok(ack)) => ack,
             Ok(Err(_)) | Err(_) => return StopReason::Retransmit,
         };
+        if let Some(clock_us) = ack.clock_us {
+            clock.record(sent_at, clock_us, Instant::now());
+        }
         queue.acknowledge_before(ack.next, ack.answers, &ack.slow);
         if ack.start_over {
             queue.set_peer_stream(ack.stream);

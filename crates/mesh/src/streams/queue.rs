@@ -14,8 +14,8 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// A batch tells the receiver how long its items were queued only if one of them waited at least this long.
-const REPORTED_WAIT_MS_MIN: u32 = 100;
+/// A batch tells the receiver how long its items were queued only if an urgent one waited at least this long.
+const REPORTED_WAIT_MS_MIN: u32 = 2;
 
 /// The reason why a stream item was not queued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -185,14 +185,17 @@ impl StreamQueue {
         }
         let (next, now) = (next.take(count), Instant::now());
         let waited = |item: &Item| u32::try_from((now - item.submitted_at).as_millis()).unwrap_or(u32::MAX);
-        let reports_waits = next.clone().any(|item| waited(item) >= REPORTED_WAIT_MS_MIN);
+        let reports_waits = next.clone().any(|item| !item.can_wait && waited(item) >= REPORTED_WAIT_MS_MIN);
         let waited_ms = if reports_waits { next.clone().map(waited).collect() } else { Vec::new() };
         let items: Vec<Bytes> = next.map(|item| item.bytes.clone()).collect();
         let first = waiting.first + waiting.in_flight as u64;
         waiting.in_flight += items.len();
         let behind = first + items.len() as u64;
         let (settled, after) = (waiting.first, Some(waiting.peer_stream));
-        Some((StreamBatch { stream: waiting.stream, first, items, settled, after, waited_ms }, behind))
+        Some((
+            StreamBatch { stream: waiting.stream, first, items, settled, after, waited_ms, sent_by_us: None },
+            behind,
+        ))
     }
 
     /// Removes all items with a sequence number below `next` and passes the peer's responses to the waiting callers.
@@ -258,8 +261,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    #[test]
-    fn a_batch_says_how_long_its_items_have_waited() {
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_says_how_long_its_items_have_waited() {
         let queue = StreamQueue::new();
         let waited = || queue.next_batch().unwrap().0.waited_ms;
         queue.try_push_without_receipt(Bytes::from_static(b"old")).unwrap();

@@ -72,7 +72,15 @@ fn message_examples() -> Vec<Vec<u8>> {
         ..StreamItem::default()
     };
     let items = vec![item.encode_to_vec().into()];
-    let batch = StreamBatch { stream: 9, first: 1, items, settled: 1, after: Some(8), waited_ms: vec![70, 0] };
+    let batch = StreamBatch {
+        stream: 9,
+        first: 1,
+        items,
+        settled: 1,
+        after: Some(8),
+        waited_ms: vec![70, 0],
+        sent_by_us: Some(5),
+    };
     let claim = Claim { cluster_name: "c".into(), node: 1, target: 2, nonce: vec![7; 32].into(), ..Claim::default() };
     vec![
         FrameBatch { version: 1, frames: vec![asked, refused] }.encode_to_vec(),
@@ -153,7 +161,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
         let number = |place: u64| u8::try_from(first + place).unwrap_or(u8::MAX);
         let item = |place: u64| if number(place) == 5 { Bytes::new() } else { Bytes::from(vec![number(place)]) };
         let items = (0..u64::from(count)).map(item).collect();
-        let batch = StreamBatch { stream, first, items, settled: first, after, waited_ms: Vec::new() };
+        let batch = StreamBatch { stream, first, items, settled: first, after, ..StreamBatch::default() };
         notes.0.lock().unwrap().clear();
         let answer = streams.handle_batch(PEER, batch.encode_to_vec().into())?;
         let ack = StreamAck::decode(answer).map_err(|error| error.to_string())?;
@@ -177,7 +185,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
                     }
                 }
             }
-            expected.1 = StreamAck { next, start_over, stream, ..StreamAck::default() };
+            expected.1 = StreamAck { next, start_over, stream, clock_us: ack.clock_us, ..StreamAck::default() };
         }
         if (&taken, &ack) != (&expected.0, &expected.1) {
             return Err(format!(

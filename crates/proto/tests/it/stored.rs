@@ -365,7 +365,7 @@ fn version_1_feed_and_delivery_encoding_is_stable() {
 #[test]
 fn version_1_stream_encoding_is_stable() {
     let items = vec![blob("one"), blob("two")];
-    let batch = StreamBatch { stream: u64::MAX, first: 300, items, settled: 0, after: None, waited_ms: Vec::new() };
+    let batch = StreamBatch { stream: u64::MAX, first: 300, items, settled: 0, after: None, ..StreamBatch::default() };
     hold("stream-batch", &[("two items", batch.clone())]);
     let settled = StreamBatch { stream: 1, items: vec![blob("one")], settled: 299, ..batch.clone() };
     hold("stream-batch-settled", &[("one item", settled)]);

@@ -172,7 +172,7 @@ impl Actor {
         for message in client.take_received() {
             let Some(name) = name_of(&message) else { continue };
             self.note(context, &format!("receives {name}"));
-            context.ledger.receive(session, client.epoch(), &name, &message)?;
+            context.ledger.receive(session, &name, &message)?;
         }
         Ok(())
     }

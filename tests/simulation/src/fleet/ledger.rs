@@ -43,8 +43,7 @@ struct Session {
     is_subscribed: bool,
     /// The matching messages that were published after the SUBACK and have not arrived.
     missing: BTreeSet<usize>,
-    /// The connection on which each message last arrived.
-    received: BTreeMap<usize, Epoch>,
+    received: BTreeSet<usize>,
     latest: BTreeMap<(Origin, String, QoS), usize>,
 }
 
@@ -112,16 +111,15 @@ impl Ledger {
     }
 
     /// Checks a delivery for duplicates and order.
-    pub(super) fn receive(&mut self, session: usize, connection: Epoch, name: &str, delivery: &Received) -> Verdict {
+    pub(super) fn receive(&mut self, session: usize, name: &str, delivery: &Received) -> Verdict {
         let (number, session) = (self.by_name[name], &mut self.sessions[session]);
         let (message, client_id) = (&self.messages[number], &session.client_id);
         if !matches_filter(&session.filter, &message.topic) {
             return Err(("only_subscribers_receive", format!("{client_id} receives {name} on {}", message.topic)));
         }
         session.missing.remove(&number);
-        if let Some(earlier) = session.received.insert(number, connection) {
-            let is_redelivery = earlier != connection
-                && (delivery.qos == QoS::AtMostOnce || (delivery.qos == QoS::AtLeastOnce && delivery.dup));
+        if !session.received.insert(number) {
+            let is_redelivery = session.is_persistent && delivery.qos == QoS::AtLeastOnce && delivery.dup;
             let is_exactly_once = session.is_persistent && delivery.qos == QoS::ExactlyOnce;
             if is_redelivery || (message.is_resent && !is_exactly_once) {
                 return Ok(());

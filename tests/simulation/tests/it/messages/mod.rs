@@ -1,5 +1,6 @@
 //! Scripted interleavings of clients, messages and faults.
 
+mod delayed_copies;
 mod filtered_feeds;
 mod forwarding;
 mod inbox_patterns;
