@@ -188,8 +188,9 @@ impl SubscribeHandler {
             if !joined.is_empty() {
                 this.share_cleanup.wait_until_done(&connection, &joined).await;
             }
-            if must_catch_up {
-                this.feed_catch_up.clone().run().await;
+            if must_catch_up && !this.feed_catch_up.clone().run(this.inboxes.change_timeout()).await {
+                tracing::warn!("refused a SUBSCRIBE because this node lags behind a partition's feed");
+                return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
             }
             for step in steps {
                 if !step.await {
@@ -206,12 +207,10 @@ impl SubscribeHandler {
     fn may_match_old_will(&self, connection: &Connection, request: &SubscribeRequest) -> bool {
         let filter = &request.subscription.filter;
         let pattern = IdPattern::of(connection.client_id.as_str(), filter);
-        request.refusal.is_none()
-            && !filter.starts_with('$')
-            && !self
-                .subscriptions
-                .route_announcer()
-                .is_some_and(|routes| routes.is_acknowledged(filter, pattern.as_ref()))
+        let routes = self.subscriptions.route_announcer();
+        let is_covered = routes.is_some_and(|routes| routes.is_acknowledged(filter, pattern.as_ref()))
+            && (pattern.is_some() || self.feed_catch_up.covers_all_routes());
+        request.refusal.is_none() && !filter.starts_with('$') && !is_covered
     }
 
     /// Returns the result that rejects the condition, if any.

@@ -26,7 +26,7 @@ use rollcall_contracts::{RouteAnnouncer, RoutePropagation, ScaleOut};
 use rollcall_routing::{
     BroadcastReason, ConditionCache, PatternCounts, SubscriptionCondition, SubscriptionTable, split_shared,
 };
-use rollcall_types::{QoS, Subscription, share_key, split_share_key};
+use rollcall_types::{IdPattern, QoS, Subscription, share_key, split_share_key};
 use std::{
     cmp::Ordering,
     num::NonZeroU32,
@@ -39,6 +39,7 @@ pub(crate) struct Subscriptions {
     inner: RwLock<Inner>,
     routes: Routes,
     conditions: Mutex<ConditionCache>,
+    route_imports: atomic::AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -102,6 +103,7 @@ impl Subscriptions {
             inner: RwLock::new(Inner { groups, ..Inner::default() }),
             routes: Routes { announcer, scale_out, queue_qos_0: config.queue_qos_0, counts: Mutex::default() },
             conditions: Mutex::default(),
+            route_imports: atomic::AtomicU64::new(0),
         }
     }
 
@@ -370,6 +372,16 @@ impl Subscriptions {
         subscriptions: Vec<Subscription>,
         is_suspended: impl Fn(&Subscription) -> bool,
     ) {
+        if let Some(routes) = self.routes.announcer.as_ref().filter(|_| self.routes.scale_out.any_node_may_filter()) {
+            let is_new = |Subscription { filter, .. }: &Subscription| {
+                !filter.starts_with('$')
+                    && IdPattern::of(session.client_id.as_str(), filter).is_none()
+                    && !routes.is_acknowledged(filter, None)
+            };
+            if subscriptions.iter().any(is_new) {
+                self.route_imports.fetch_add(1, atomic::Ordering::SeqCst);
+            }
+        }
         let options: Vec<_> = subscriptions.iter().map(|one| (self.options_for(one), is_suspended(one))).collect();
         let mut inner = self.inner.write();
         for (one, (options, is_suspended)) in subscriptions.into_iter().zip(options) {
@@ -378,6 +390,11 @@ impl Subscriptions {
                 false => self.add_locked(&mut inner, session, &one.filter, options),
             }
         }
+    }
+
+    /// Returns how many imports have added a route for a filter without a pattern.
+    pub(crate) fn route_imports(&self) -> u64 {
+        self.route_imports.load(atomic::Ordering::SeqCst)
     }
 
     /// Announces the session's shared subscriptions again after it connects or disconnects, because other nodes prefer

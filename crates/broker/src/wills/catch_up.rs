@@ -3,10 +3,10 @@
 //! With filtered feeds, a reconnect does not wait for a node without a matching route. If that node lags behind the feed,
 //! its new subscriber would receive the retained "online" and then the older will.
 
-use crate::wills::progress::WillProgress;
+use crate::{peers::PeerClient, resources::Resources, subscriptions::Subscriptions, wills::progress::WillProgress};
 use futures_util::future::{BoxFuture, join_all};
-use rollcall_contracts::{PresenceStore, ScaleOut, mutants::Mutant};
-use rollcall_types::{FeedPosition, PartitionId};
+use rollcall_contracts::{CallError, PresenceStore, ScaleOut, mutants::Mutant};
+use rollcall_types::{FeedPosition, LogIndex, NodeId, PartitionId};
 use std::{
     sync::{
         Arc,
@@ -14,23 +14,42 @@ use std::{
     },
     time::Duration,
 };
-use tokio::{sync::Mutex, time::timeout};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
 
-/// It outlasts a read from a replica that hangs. A partition without a quorum must not prevent subscriptions.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this time, the replicas are queried one by one. A partition without a quorum must not prevent subscriptions.
+const READ_POINT_TIMEOUT: Duration = Duration::from_millis(500);
+/// After this time, the feed's end is queried again, because the only replica that had reached it may have failed.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Reads all feeds to their current end. Concurrent callers share one round.
 pub(crate) struct FeedCatchUp {
     store: Arc<dyn PresenceStore>,
     scale_out: Arc<ScaleOut>,
+    peers: PeerClient,
+    subscriptions: Arc<Subscriptions>,
     progress: Arc<WillProgress>,
     rounds_started: AtomicU64,
     last_completed: Mutex<u64>,
+    /// The value of [`Subscriptions::route_imports`] at the start of the last completed round.
+    covered_imports: AtomicU64,
 }
 
 impl FeedCatchUp {
-    pub(super) fn new(store: Arc<dyn PresenceStore>, scale_out: Arc<ScaleOut>, progress: Arc<WillProgress>) -> Self {
-        FeedCatchUp { store, scale_out, progress, rounds_started: AtomicU64::new(0), last_completed: Mutex::new(0) }
+    pub(super) fn new(resources: &Resources, progress: Arc<WillProgress>) -> Self {
+        FeedCatchUp {
+            store: resources.store.clone(),
+            scale_out: resources.scale_out.clone(),
+            peers: resources.peer_client.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            progress,
+            rounds_started: AtomicU64::new(0),
+            last_completed: Mutex::new(0),
+            covered_imports: AtomicU64::new(0),
+        }
     }
 
     pub(crate) fn is_needed(&self) -> bool {
@@ -39,30 +58,66 @@ impl FeedCatchUp {
             && !Mutant::SubscribesBehindFeed.is_on()
     }
 
-    /// Waits until this node has read the wills that were due before the call, or until the timeout.
-    pub(crate) fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+    /// Returns false if a resumed session has added a route since the last round. Its CONNECT waits for no feed.
+    pub(crate) fn covers_all_routes(&self) -> bool {
+        self.covered_imports.load(Ordering::SeqCst) == self.subscriptions.route_imports()
+    }
+
+    /// Waits until this node has read the wills that were due before the call. Returns false on timeout.
+    pub(crate) fn run(self: Arc<Self>, limit: Duration) -> BoxFuture<'static, bool> {
         let outdated = self.rounds_started.load(Ordering::SeqCst);
-        Box::pin(async move {
-            if timeout(CATCH_UP_TIMEOUT, self.complete_round_after(outdated)).await.is_err() {
-                tracing::debug!("adding a subscription although a feed has not caught up");
-            }
-        })
+        Box::pin(async move { timeout(limit, self.complete_round_after(outdated)).await.is_ok() })
     }
 
     async fn complete_round_after(&self, outdated: u64) {
         let mut last_completed = self.last_completed.lock().await;
         if *last_completed <= outdated {
             let round = self.rounds_started.fetch_add(1, Ordering::SeqCst) + 1;
+            let imports = self.subscriptions.route_imports();
             let reads: Vec<_> = (0..self.store.partition_count()).map(|id| self.read_to_end(PartitionId(id))).collect();
             join_all(reads).await;
+            self.covered_imports.store(imports, Ordering::SeqCst);
             *last_completed = round;
         }
     }
 
+    /// Returns early if no live node has a readable replica. The caller sets the timeout.
     async fn read_to_end(&self, partition: PartitionId) {
-        if let Ok(index) = self.store.read_point(partition).await {
-            // The cursor must pass the position, and it stops at the end of the entry.
-            self.progress.wait_for_local(partition, FeedPosition { index, ordinal: u32::MAX - 1 }).await;
+        let mut end: Option<LogIndex> = None;
+        loop {
+            let reported = self.query_ends(partition).await;
+            if reported.iter().all(|reply| matches!(reply, Ok(None))) {
+                return;
+            }
+            end = reported.into_iter().filter_map(|reply| reply.ok().flatten()).chain(end).min();
+            if let Some(index) = end {
+                // The cursor must pass the position, and it stops at the end of the entry.
+                let read = self.progress.wait_for_local(partition, FeedPosition { index, ordinal: u32::MAX - 1 });
+                if timeout(READ_TIMEOUT, read).await.is_ok() {
+                    return;
+                }
+            }
+            sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// A client's next connection waits until every live replica has its will. Without a read point, the lowest index
+    /// among them therefore still covers the wills that a later message may have replaced.
+    async fn query_ends(&self, partition: PartitionId) -> Vec<Result<Option<LogIndex>, CallError>> {
+        if let Ok(Ok(index)) = timeout(READ_POINT_TIMEOUT, self.store.read_point(partition)).await {
+            return vec![Ok(Some(index))];
+        }
+        let replicas = self.live_replicas(partition);
+        let queries: Vec<_> = replicas.into_iter().map(|node| self.store.applied_index(partition, node)).collect();
+        join_all(queries).await
+    }
+
+    fn live_replicas(&self, partition: PartitionId) -> Vec<NodeId> {
+        let mut replicas = self.store.replicas_of(partition);
+        if let Some(links) = self.peers.links.as_deref() {
+            let live = links.live_peers();
+            replicas.retain(|node| *node == links.local_node_id() || live.contains(node));
+        }
+        replicas
     }
 }

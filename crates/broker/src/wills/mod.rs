@@ -104,7 +104,7 @@ impl Wills {
             ingested: IngestOffsets::default(),
             remote_takeovers: PendingWills::default(),
             pending: PendingWills::default(),
-            catch_up: Arc::new(FeedCatchUp::new(store.clone(), scale_out.clone(), progress.clone())),
+            catch_up: Arc::new(FeedCatchUp::new(resources, progress.clone())),
             progress,
             scale_out: scale_out.clone(),
         })

@@ -1,5 +1,6 @@
 //! The interface of the replicated presence store for the broker and the HTTP gateway.
 
+use crate::CallError;
 use async_trait::async_trait;
 use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, Location, ReplacedClaim, WatchChange};
 use rollcall_types::{
@@ -100,6 +101,11 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// Returns a log index that covers everything that the partition committed before the call.
     async fn read_point(&self, _partition: PartitionId) -> Result<LogIndex, StatusError> {
         Err(StatusError::NotReady)
+    }
+
+    /// Returns how far one replica has applied the partition's log, or `None` if it is not readable. Needs no quorum.
+    async fn applied_index(&self, _partition: PartitionId, _replica: NodeId) -> Result<Option<LogIndex>, CallError> {
+        Ok(None)
     }
 
     /// Makes this node read the feed past a committed position now. A filtered feed otherwise reports its progress

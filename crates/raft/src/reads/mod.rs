@@ -1,5 +1,6 @@
 //! Linearizable reads. A status query starts in `reader.rs`.
 
+pub(crate) mod applied_index;
 pub(crate) mod batch_pacing;
 pub(crate) mod displaced;
 pub(crate) mod presence_reads;

@@ -6,6 +6,7 @@ use crate::{
     groups::Groups,
     payload::SCALE_OUT_FORMAT_VERSION,
     reads::{
+        applied_index::applied_index,
         displaced::notify,
         presence_reads::{PartitionQuery, PartitionQueryResult, PresenceReads},
         reader::Reader,
@@ -20,7 +21,7 @@ use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    ClaimEndReason, ClaimError, ClaimGranted, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture,
+    CallError, ClaimEndReason, ClaimError, ClaimGranted, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture,
     RoutePropagation, StatusError, StatusReceiver, trace,
 };
 use rollcall_presence::{ClaimDetails, ClientSummary, Location, ReplacedClaim, WILL_OWNER_FORMAT_VERSION, WatchChange};
@@ -328,6 +329,10 @@ impl PresenceStore for PresenceClient {
     async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
         let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader) };
         Ok(reads.query(partition, PartitionQuery::Statuses(Vec::new())).await?.index)
+    }
+
+    async fn applied_index(&self, partition: PartitionId, replica: NodeId) -> Result<Option<LogIndex>, CallError> {
+        applied_index(&self.groups, partition, replica).await
     }
 
     fn request_feed(&self, partition: PartitionId, through: FeedPosition) {

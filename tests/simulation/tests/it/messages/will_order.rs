@@ -35,6 +35,13 @@ fn delay_will_without_route(c: &mut Cluster, device: Connect) -> Rule {
     rule
 }
 
+/// Leaves an offline session that adds its route without waiting for the feed when it resumes.
+fn store_subscription(c: &mut Cluster) {
+    let client = c.connect(2, Connect::persistent("resumer"));
+    c.subscribe(&client, ALL_STATUSES, QoS::AtMostOnce);
+    client.disconnect();
+}
+
 fn lose_device(c: &mut Cluster, node: u64) {
     c.connect(node, device()).abort();
     c.run(100);
@@ -129,10 +136,10 @@ fn ends_online(c: &mut Cluster, watcher: &Client) -> Check {
 #[test]
 fn a_lagging_node_that_subscribes_after_the_connack_delivers_the_will_first() {
     catches(Mutant::LaterRecipientsNotFlushed, Setup::default(), |c: &mut Cluster| {
+        store_subscription(c);
         let rule = delay_will_without_route(c, Connect::clean(DEVICE).will(STATUS, "offline", QOS));
         let next = c.connect(5, device());
-        // The SUBSCRIBE stops waiting for the feed after its timeout.
-        let watcher = watch(c, 4, ALL_STATUSES);
+        let watcher = c.connect(4, Connect::persistent("resumer"));
         next.publish(STATUS, "online", QOS);
         c.run(300);
         c.release(rule);
@@ -143,20 +150,26 @@ fn a_lagging_node_that_subscribes_after_the_connack_delivers_the_will_first() {
 #[test]
 fn a_point_to_point_message_follows_the_will_on_a_lagging_node() {
     catches(Mutant::LaterRecipientsNotFlushed, Setup::default(), |c: &mut Cluster| {
+        store_subscription(c);
         let rule = delay_will_without_route(c, Connect::clean(DEVICE).will(STATUS, "offline", QOS));
         let next = c.connect(5, device());
-        let watcher = watch(c, 4, ALL_STATUSES);
-        next.publish("devices/p2p/watcher", "online", QOS);
+        let watcher = c.connect(4, Connect::persistent("resumer"));
+        next.publish("devices/p2p/resumer", "online", QOS);
         c.run(300);
         c.release(rule);
         ends_online(c, &watcher)
     });
 }
 
-fn subscribe_behind_the_feed(c: &mut Cluster, client_id: &str) -> Check {
+fn replace_delayed_will(c: &mut Cluster) -> Rule {
     let rule = delay_will_without_route(c, device());
     let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
     c.until("the PUBACK", |_| online.is_acked());
+    rule
+}
+
+fn subscribe_behind_the_feed(c: &mut Cluster, client_id: &str) -> Check {
+    let rule = replace_delayed_will(c);
     let watcher = c.connect(4, Connect::clean(client_id));
     watcher.subscribe(ALL_STATUSES, QOS);
     c.run(300);
@@ -172,6 +185,37 @@ fn an_old_will_does_not_follow_the_retained_message_that_replaced_it() {
             subscribe_behind_the_feed(c, id)
         });
     }
+}
+
+#[test]
+fn a_subscribe_fails_rather_than_overtake_an_old_will_and_needs_no_read_point() {
+    passes(Setup { lease_ms: 1000, ..Setup::default() }, |c: &mut Cluster| {
+        let rule = replace_delayed_will(c);
+        let watcher = c.connect(4, Connect::clean("watcher"));
+        let first = watcher.subscribe(ALL_STATUSES, QOS);
+        c.until("the first SUBACK", |_| first.code().is_some());
+        ensure(first.code() == Some(0x80), "the subscription was added behind the feed")?;
+        c.lose(Calls::of(Kind::PresenceRead).from(4));
+        let second = watcher.subscribe(ALL_STATUSES, QOS);
+        c.run(1200);
+        ensure(second.code().is_none(), "a failed read point ended the wait")?;
+        c.release(rule);
+        c.expect_payloads(&watcher, &["online"])
+    });
+}
+
+#[test]
+fn a_subscribe_reads_old_wills_although_a_resumed_session_has_added_its_route() {
+    catches(Mutant::SubscribesBehindFeed, Setup::default(), |c: &mut Cluster| {
+        store_subscription(c);
+        let rule = replace_delayed_will(c);
+        c.connect(4, Connect::persistent("resumer"));
+        let watcher = c.connect(4, Connect::clean("watcher"));
+        watcher.subscribe(ALL_STATUSES, QOS);
+        c.run(300);
+        c.release(rule);
+        c.expect_payloads(&watcher, &["online"])
+    });
 }
 
 #[test]
