@@ -31,7 +31,7 @@ pub struct HttpPublisher {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PublishAccepted {
-    /// A subscription matched, or may have matched: the result on other nodes is not known.
+    /// A subscription matched, or may have matched on another node.
     pub matched: bool,
 }
 

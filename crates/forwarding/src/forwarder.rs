@@ -9,7 +9,7 @@ use crate::{
     local_routes::LocalRoutes,
     remote_routes::MemberLiveness,
     routes::Routes,
-    stream_items::{EncodedMessage, failed_groups, is_rejection},
+    stream_items::{EncodedMessage, failed_groups, is_rejection, is_unmatched},
 };
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
@@ -329,12 +329,27 @@ impl PeerPublisher for Forwarder {
 
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {
         let Some((_, first)) = peers.first() else { return };
-        let Some(items) = EncodedMessage::encode(&message, first.publisher.as_ref()) else { return };
+        let Some(items) = EncodedMessage::encode(&message, first) else { return };
         for (peer, part) in peers {
             if self.streams.try_send_without_receipt(peer, items.item_for(&part)) == Err(EnqueueError::Full) {
-                metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
+                count_full_queue_drop();
             }
         }
+    }
+
+    fn publish_to_peers_with_acks(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) -> PendingAcks {
+        let Some(items) = peers.first().and_then(|(_, first)| EncodedMessage::encode(&message, first)) else {
+            return PendingAcks::none();
+        };
+        let mut sent = Vec::with_capacity(peers.len());
+        for (peer, part) in &peers {
+            let queued = self.streams.try_send(*peer, items.item_for(part));
+            if matches!(queued, Err(EnqueueError::Full)) {
+                count_full_queue_drop();
+            }
+            sent.push(queued.ok());
+        }
+        pending_acks(peers, sent)
     }
 
     fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> EnqueueFuture {
@@ -351,7 +366,7 @@ impl PeerPublisher for Forwarder {
             return PendingAcks::none().into_ready();
         }
         let FanOut { local, peers, routes_version, .. } = spread;
-        let Some(items) = EncodedMessage::encode(&message, local.publisher.as_ref()) else {
+        let Some(items) = EncodedMessage::encode(&message, &local) else {
             return PendingAcks::none().into_ready();
         };
         let mut sent = Vec::with_capacity(peers.len());
@@ -384,6 +399,10 @@ impl PeerPublisher for Forwarder {
     }
 }
 
+fn count_full_queue_drop() {
+    metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
+}
+
 /// Builds the pending acknowledgements for a message. An entry of `sent` is `None` if that peer is no longer live.
 fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PendingAcks {
     PendingAcks { nodes: peers.len(), acks: Box::pin(collect_acks(peers, sent)) }
@@ -391,20 +410,23 @@ fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingRece
 
 /// Waits until every peer has responded or is no longer live.
 async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PeerAcks {
-    let (mut unserved, mut rejected) = (Vec::new(), false);
+    let (mut unserved, mut rejected, mut unmatched) = (Vec::new(), false, !peers.is_empty());
     if Mutant::AcknowledgedBeforePeerReceipt.is_on() {
-        return PeerAcks { unserved, rejected };
+        return PeerAcks::default();
     }
     for ((peer, part), sent) in peers.into_iter().zip(sent) {
-        let answer = match sent {
-            Some(sent) => sent.wait_for_response().await,
+        let receipt = match sent {
+            Some(sent) => sent.wait_for_receipt().await,
             None => None,
         };
+        // A peer that died or restarted may have delivered the message first.
+        unmatched &= receipt.as_ref().is_some_and(|(answer, may_be_resent)| !may_be_resent && is_unmatched(answer));
+        let answer = receipt.map(|(answer, _)| answer);
         rejected |= answer.as_ref().is_some_and(is_rejection);
         let client_hash = part.client_hash;
         let failed = failed_groups(part, answer.as_ref()).into_iter();
         let tried = || BTreeSet::from([Destination::Peer(peer)]);
         unserved.extend(failed.map(|group| UnservedGroup { group, tried: tried(), client_hash }));
     }
-    PeerAcks { unserved, rejected }
+    PeerAcks { unserved, rejected, unmatched }
 }

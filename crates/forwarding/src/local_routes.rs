@@ -199,7 +199,7 @@ fn encode_route(route: rollcall_routing::Route) -> Route {
 }
 
 fn encode_item(item: Item) -> Bytes {
-    Bytes::from(StreamItem { item: Some(item), publisher: Bytes::new() }.encode_to_vec())
+    Bytes::from(StreamItem { item: Some(item), ..StreamItem::default() }.encode_to_vec())
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ impl StreamReceiver {
         };
         reduce_expiry(&mut message.properties, waited);
         self.received.increment(1);
-        let LocalDeliveryOutcome { unserved, ack_delay, rejected } =
+        let LocalDeliveryOutcome { unserved, ack_delay, rejected, unmatched } =
             self.delivery.deliver_forwarded(Arc::new(message), part, waited);
         // If delivery failed, report the failure instead of a backpressure delay. Redirecting the message to another
         // node already slows the publisher.
@@ -42,6 +42,7 @@ impl StreamReceiver {
                 ItemOutcome::Response(stream_items::encode_not_served(part, &unserved, rejected))
             }
             Some(ack_delay) => ItemOutcome::Throttled(ack_delay),
+            None if unmatched => ItemOutcome::Response(stream_items::encode_unmatched()),
             None => ItemOutcome::Accepted,
         }
     }
@@ -50,7 +51,7 @@ impl StreamReceiver {
         &self,
         from: NodeId,
         partial: PartialMessage,
-        publisher: Option<ClientId>,
+        common: NodeDelivery,
         waited: Duration,
     ) -> ItemOutcome {
         let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
@@ -60,7 +61,7 @@ impl StreamReceiver {
             except: partial.other_groups.then(|| texts(partial.except)),
             client_hash: partial.client_hash,
             id: partial.id,
-            publisher,
+            ..common
         };
         self.deliver(from, &partial.message, waited, &part)
     }
@@ -71,16 +72,15 @@ impl StreamItemHandler for StreamReceiver {
         if item.is_empty() {
             return ItemOutcome::Accepted;
         }
-        let StreamItem { item, publisher } = match StreamItem::decode(item) {
+        let StreamItem { item, publisher, tentative } = match StreamItem::decode(item) {
             Ok(decoded) => decoded,
             Err(error) => return drop_undecodable(from, &error),
         };
         let publisher = str::from_utf8(&publisher).ok().and_then(|id| ClientId::new(id).ok());
+        let common = NodeDelivery { publisher, is_tentative: tentative, ..NodeDelivery::plain() };
         match item {
-            Some(Item::Message(message)) => {
-                self.deliver(from, &message, waited, &NodeDelivery { publisher, ..NodeDelivery::plain() })
-            }
-            Some(Item::Partial(partial)) => self.deliver_partial(from, partial, publisher, waited),
+            Some(Item::Message(message)) => self.deliver(from, &message, waited, &common),
+            Some(Item::Partial(partial)) => self.deliver_partial(from, partial, common, waited),
             Some(Item::RouteChange(change)) => self.routes.apply_change(from, change),
             Some(Item::Routes(part)) => self.routes.apply_snapshot_part(from, part),
             Some(Item::RoutesDigest(digest)) => self.routes.check_digest(from, digest),

@@ -15,21 +15,23 @@ const MESSAGE_OVERHEAD_BYTES: usize = 24;
 pub(crate) struct EncodedMessage {
     message: Bytes,
     publisher: Bytes,
+    tentative: bool,
     /// The message, already encoded for the common case of a peer that has only non-shared subscribers.
     plain_item: Bytes,
 }
 
 impl EncodedMessage {
-    /// Returns `None` if the message cannot be encoded.
-    pub(crate) fn encode(message: &Message, publisher: Option<&ClientId>) -> Option<Self> {
+    /// `common` has the fields that are equal for all peers. Returns `None` if the message cannot be encoded.
+    pub(crate) fn encode(message: &Message, common: &NodeDelivery) -> Option<Self> {
+        let (publisher, tentative) = (common.publisher.as_ref(), common.is_tentative);
         let room = message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES;
         match payload::encode_with_capacity(message, room) {
             Ok(bytes) => {
                 let message = Bytes::from(bytes);
                 let publisher = Bytes::copy_from_slice(publisher.map_or("", ClientId::as_str).as_bytes());
-                let plain = StreamItem { item: Some(Item::Message(message.clone())), publisher };
+                let plain = StreamItem { item: Some(Item::Message(message.clone())), publisher, tentative };
                 let plain_item = Bytes::from(plain.encode_to_vec());
-                Some(EncodedMessage { message, publisher: plain.publisher, plain_item })
+                Some(EncodedMessage { message, publisher: plain.publisher, tentative, plain_item })
             }
             Err(error) => {
                 tracing::error!(%error, "failed to encode a message for forwarding");
@@ -55,9 +57,8 @@ impl EncodedMessage {
             client_hash: part.client_hash,
             id: part.id,
         };
-        Bytes::from(
-            StreamItem { item: Some(Item::Partial(partial)), publisher: self.publisher.clone() }.encode_to_vec(),
-        )
+        let (publisher, tentative) = (self.publisher.clone(), self.tentative);
+        Bytes::from(StreamItem { item: Some(Item::Partial(partial)), publisher, tentative }.encode_to_vec())
     }
 }
 
@@ -65,9 +66,18 @@ impl EncodedMessage {
 /// publish.
 pub(crate) fn encode_not_served(part: &NodeDelivery, unserved: &[Arc<str>], rejected: bool) -> Bytes {
     let failed = |(place, group)| unserved.contains(group).then(|| u32::try_from(place).ok()).flatten();
-    Bytes::from(
-        NotServed { groups: part.groups.iter().enumerate().filter_map(failed).collect(), rejected }.encode_to_vec(),
-    )
+    let groups = part.groups.iter().enumerate().filter_map(failed).collect();
+    Bytes::from(NotServed { groups, rejected, unmatched: false }.encode_to_vec())
+}
+
+/// Encodes the response to a tentative message that matched no subscription.
+pub(crate) fn encode_unmatched() -> Bytes {
+    Bytes::from(NotServed { unmatched: true, ..NotServed::default() }.encode_to_vec())
+}
+
+/// Returns true if a peer's response reports that no subscription matched.
+pub(crate) fn is_unmatched(answer: &Bytes) -> bool {
+    !answer.is_empty() && NotServed::decode(answer.clone()).is_ok_and(|answer| answer.unmatched)
 }
 
 /// Returns true if a peer's response rejects the publish.

@@ -63,6 +63,8 @@ pub enum Outcome {
         /// The filters of the suspended subscriptions.
         suspended: Vec<String>,
     },
+    /// Replaces [`Self::Queued`] for a `Publish` that matched no subscription. Added in storage format 8.
+    Unmatched,
 }
 
 /// The state of an inbox when a new connection attaches.

@@ -1513,6 +1513,9 @@ pub struct StreamItem {
     /// The client id of a message's publisher in UTF-8, for `$where` conditions. Empty if the message has none.
     #[prost(bytes = "bytes", tag = "6")]
     pub publisher: ::prost::bytes::Bytes,
+    /// The sender does not know whether the message has a subscriber, and requests NotServed.unmatched.
+    #[prost(bool, tag = "7")]
+    pub tentative: bool,
     #[prost(oneof = "stream_item::Item", tags = "1, 2, 3, 4, 5")]
     pub item: ::core::option::Option<stream_item::Item>,
 }
@@ -1562,7 +1565,7 @@ pub struct PartialMessage {
     #[prost(fixed64, tag = "7")]
     pub id: u64,
 }
-/// The response to a PartialMessage that could not be delivered to every group.
+/// The response to a message that was not delivered as requested.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotServed {
     /// Zero-based indexes, in PartialMessage.groups, of the groups that did not receive the message.
@@ -1571,6 +1574,9 @@ pub struct NotServed {
     /// A subscriber's queue was full, and the receiver's policy is to reject the publish.
     #[prost(bool, tag = "2")]
     pub rejected: bool,
+    /// No subscription matched a tentative message.
+    #[prost(bool, tag = "3")]
+    pub unmatched: bool,
 }
 /// A topic filter to which clients of the sending node are subscribed, including shared filters (`$share/group/filter`).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

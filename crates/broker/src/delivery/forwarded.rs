@@ -1,7 +1,9 @@
 //! Delivers the messages that other nodes forward to this node.
 
 use crate::{
-    client_session::backpressure::Backpressure, delivery::LocalDelivery, metrics::DropReason,
+    client_session::backpressure::Backpressure,
+    delivery::{DeliverySummary, LocalDelivery},
+    metrics::DropReason,
     subscriptions::matching::MatchedSession,
 };
 use rollcall_contracts::{DeliveryTarget, LocalDeliveryOutcome, MessageFields, NodeDelivery, mutants::Mutant};
@@ -32,7 +34,7 @@ impl DeliveryTarget for LocalDelivery {
             matches.sessions.retain(|one| !may_have_received(one, age));
             matches.undecided.retain(|(one, _)| !may_have_received(one, age));
         }
-        let unserved = self.deliver_matches(&message, matches, part, &mut slow).unserved;
+        let DeliverySummary { matched, unserved } = self.deliver_matches(&message, matches, part, &mut slow);
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
         // The sending node can retry only the shared subscriptions that it listed in its request, so the message counts
         // as dropped for the others.
@@ -41,7 +43,8 @@ impl DeliveryTarget for LocalDelivery {
         if ack_delay.is_some() {
             self.metrics.acknowledgements_delayed.increment(1);
         }
-        LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected }
+        let unmatched = part.is_tentative && !matched;
+        LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected, unmatched }
     }
 }
 

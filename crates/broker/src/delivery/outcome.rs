@@ -12,8 +12,11 @@ use std::{
 };
 
 /// `Ok` if all recipients have the message; otherwise the outcome to report to the publisher. That is a failure, or
-/// the result that a message which had to wait has no subscriber.
+/// [`UNMATCHED`].
 pub(crate) type DeliveryResult = Result<(), PublishOutcome>;
+
+/// The outcome when the destinations of a message turn out to have no subscriber.
+pub(crate) const UNMATCHED: PublishOutcome = PublishOutcome::Accepted { matched: false };
 
 /// The outcome when a queue is found full after other subscribers may already have received the message.
 pub(crate) const REJECTED_LATE: PublishOutcome = PublishOutcome::QueueFull { may_have_happened: true };
@@ -21,6 +24,15 @@ pub(crate) const REJECTED_LATE: PublishOutcome = PublishOutcome::QueueFull { may
 /// Fails a publish if this node has lost its lease, because the other nodes may have stopped routing to it.
 pub(crate) fn require_lease(lease: &dyn LeaseGate, incarnation: Incarnation) -> DeliveryResult {
     if lease.may_serve(incarnation) { Ok(()) } else { Err(PublishOutcome::Failed) }
+}
+
+/// A failure takes precedence over a match, and a match over [`UNMATCHED`].
+fn combine(first: PublishOutcome, second: DeliveryResult) -> DeliveryResult {
+    match (first, second) {
+        (PublishOutcome::Accepted { matched: true }, Err(UNMATCHED)) => Ok(()),
+        (PublishOutcome::Accepted { .. }, second) => second,
+        (failure, _) => Err(failure),
+    }
 }
 
 /// The state of a publish when the call that started it returns.
@@ -69,12 +81,16 @@ impl PublishProgress {
         })))
     }
 
-    /// Makes the publish succeed only if `others`, the delivery to further recipients, also succeeds.
+    /// Makes the publish succeed only if `others`, the delivery to further recipients, also succeeds. It is unmatched
+    /// only if both are.
     pub(crate) fn also_wait_for(self, others: BoxFuture<'static, DeliveryResult>) -> PublishProgress {
         self.after_dispatch(|published| {
-            let deliveries = match published {
-                PublishProgress::Complete(PublishOutcome::Accepted { .. }) => others,
-                PublishProgress::Pending(later) => Box::pin(async move { later.deliveries.await.and(others.await) }),
+            let deliveries: BoxFuture<'static, DeliveryResult> = match published {
+                PublishProgress::Complete(UNMATCHED) => others,
+                PublishProgress::Complete(first @ PublishOutcome::Accepted { .. }) => {
+                    Box::pin(async move { combine(first, others.await) })
+                }
+                PublishProgress::Pending(later) => Box::pin(async move { combine(later.await, others.await) }),
                 refused => return refused,
             };
             PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
@@ -113,5 +129,19 @@ impl Future for PublishOutcomeFuture {
 impl fmt::Debug for PublishOutcomeFuture {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PublishOutcomeFuture").field("matched", &self.matched).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unmatched_destination_hides_neither_a_match_nor_a_failure() {
+        assert_eq!(combine(UNMATCHED, Err(UNMATCHED)), Err(UNMATCHED));
+        assert_eq!(combine(UNMATCHED, Ok(())), Ok(()));
+        assert_eq!(combine(PublishOutcome::Accepted { matched: true }, Err(UNMATCHED)), Ok(()));
+        assert_eq!(combine(UNMATCHED, Err(PublishOutcome::Failed)), Err(PublishOutcome::Failed));
+        assert_eq!(combine(PublishOutcome::Failed, Err(UNMATCHED)), Err(PublishOutcome::Failed));
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     client_session::{backpressure::delay_for_pressure, inbox_link::InboxLink},
     connection::Connection,
     delivery::{
-        outcome::{DeliveryResult, PublishOutcomeFuture, PublishProgress, require_lease},
+        outcome::{DeliveryResult, PublishOutcomeFuture, PublishProgress, UNMATCHED, require_lease},
         shared::SharedDispatcher,
     },
     export::{
@@ -69,9 +69,14 @@ impl InboxWriter {
         let proposals: Vec<_> = wanting.into_iter().map(propose).collect();
         let (this, message, began) = (self.clone(), message.clone(), Instant::now());
         Box::pin(async move {
-            let (mut pressure, mut taken) = (0, Ok(()));
+            let (mut pressure, mut taken, mut matched) = (0, Ok(()), Err(UNMATCHED));
             for (group, proposed) in proposals {
-                let Some(Ok(Outcome::Queued(queued))) = proposed.await else { return Err(PublishOutcome::Failed) };
+                let queued = match proposed.await {
+                    Some(Ok(Outcome::Queued(queued))) => queued,
+                    Some(Ok(Outcome::Unmatched)) => continue,
+                    _ => return Err(PublishOutcome::Failed),
+                };
+                matched = Ok(());
                 pressure = pressure.max(queued.pressure);
                 for shared in queued.unserved {
                     let unserved =
@@ -82,7 +87,7 @@ impl InboxWriter {
             if !is_source {
                 this.apply_backpressure(began, pressure).await;
             }
-            taken.and(require_lease(&*this.lease, incarnation))
+            taken.and(require_lease(&*this.lease, incarnation)).and(matched)
         })
     }
 

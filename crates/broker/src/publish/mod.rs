@@ -20,6 +20,7 @@ pub(crate) mod point_to_point;
 pub(crate) mod rate_wait;
 mod route;
 pub(crate) mod slow_subscribers;
+mod unmatched;
 mod unrouted;
 
 use crate::{

@@ -3,16 +3,15 @@
 use crate::{
     client_session::backpressure::Backpressure,
     conditions::if_complete,
-    connection::activity::UndeliveredCause,
     delivery::{
         BackpressureWait, DeliverySummary,
-        outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress, REJECTED_LATE, require_lease},
+        outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress, REJECTED_LATE, UNMATCHED, require_lease},
         shared::unserved_locally,
     },
-    permissions::target_client,
     publish::{
         Publisher,
         origin::Origin,
+        unmatched::{accept_after_responses, is_match_reported, record_match, record_match_later},
         unrouted::{Turn, Unrouted},
     },
 };
@@ -22,6 +21,7 @@ use rollcall_routing::PatternMatch;
 use rollcall_session::PublishOutcome;
 use rollcall_types::{Incarnation, Message, QoS, QueuePolicy};
 use std::{
+    cell::Cell,
     pin::Pin,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll, Waker},
@@ -35,6 +35,8 @@ const UNROUTED_TOTAL_BYTES_MAX: usize = 256 << 20;
 /// The result of delivering a publish to this node's sessions.
 struct LocalResult {
     matched: bool,
+    /// True if the message has no subscriber here, and the other nodes report whether they have one.
+    peers_decide: bool,
     unserved: Vec<Arc<str>>,
     client_hash: u64,
     backpressure: Option<BackpressureWait>,
@@ -89,8 +91,15 @@ impl Publisher {
             turn.locations.narrow(found);
             true
         };
+        let follows_pattern = Cell::new(false);
+        let narrow = |found: &mut PatternMatch| {
+            let is_located = narrow(found);
+            follows_pattern.set(follows_pattern.get() || !found.nodes.is_empty() || !found.inboxes.is_empty());
+            is_located
+        };
         let spread =
             self.peers.plan_narrowed_fan_out(&message.topic, message.qos, from.client_hash(), fields, &narrow)?;
+        let spread = spread.with_tentative(follows_pattern.get() && is_match_reported(from, message.qos));
         if_complete(fields, spread).map(|spread| self.route_as_planned(from, fields, spread, turn))
     }
 
@@ -137,8 +146,14 @@ impl Publisher {
             spread = spread.with_message_id(self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1));
         }
         let noted = from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
+        if noted.is_some() && !spread.inboxes.is_empty() {
+            // The inbox groups copy this message after its PUBREC, so it may still find a subscriber.
+            spread = spread.with_tentative(false);
+        }
+        let is_tentative = spread.local.is_tentative;
+        let recorded = |progress| if is_tentative { record_match_later(from, message, progress) } else { progress };
         if spread.inboxes.is_empty() && noted.is_none() && from.exports().is_none() {
-            return self.route_to_nodes(from, fields, spread, false);
+            return recorded(self.route_to_nodes(from, fields, spread, false));
         }
         let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.local.id);
         let has_inboxes = !wanting.is_empty();
@@ -166,11 +181,11 @@ impl Publisher {
             self.inbox_writer.write_in_background(from, message, unawaited);
             let written = (!wanting.is_empty()).then(|| self.inbox_writer.write_message(from, message, id, wanting));
             let commits = [written, self.write_exports(from, message.qos)].into_iter().flatten();
-            return commits
-                .fold(self.route_to_nodes(from, fields, spread, has_inboxes), PublishProgress::also_wait_for);
+            let direct = self.route_to_nodes(from, fields, spread, has_inboxes);
+            return recorded(commits.fold(direct, PublishProgress::also_wait_for));
         };
         let pending = has_inboxes.then(|| self.inboxes.pending_writes.begin());
-        let direct = self.route_to_nodes(from, fields, spread, has_inboxes);
+        let direct = recorded(self.route_to_nodes(from, fields, spread, has_inboxes));
         let (this, message, exports) = (self.clone(), message.clone(), from.exports().cloned());
         direct.after_dispatch(move |direct| {
             this.inbox_writer.commit_qos_2(noted, (message, id), wanting, exports.as_deref(), direct, pending)
@@ -189,11 +204,17 @@ impl Publisher {
         let mut slow = Backpressure::default();
         let DeliverySummary { matched, unserved } =
             self.delivery.deliver(message, fields, session, &spread.local, &mut slow);
+        let peers_decide = spread.local.is_tentative && !matched && unserved.is_empty();
         let matched = matched || !spread.peers.is_empty();
-        record_match(from, message, matched || has_inboxes);
+        if !spread.local.is_tentative {
+            record_match(from, message, matched || has_inboxes);
+        }
         if message.qos == QoS::AtMostOnce {
+            if peers_decide && !has_inboxes && !spread.peers.is_empty() {
+                return accept_after_responses(self.peers.publish_to_peers_with_acks(message.clone(), spread.peers));
+            }
             self.peers.publish_to_peers(message.clone(), spread.peers);
-            return PublishProgress::Complete(PublishOutcome::Accepted { matched });
+            return PublishProgress::Complete(PublishOutcome::Accepted { matched: matched || has_inboxes });
         }
         let (is_rejected, backpressure) = (slow.is_rejected, self.delivery.backpressure_wait(slow));
         // Fast path for the usual case on a single node: the acknowledgement need not wait for any other node.
@@ -206,7 +227,8 @@ impl Publisher {
         let guard = from.connection().and_then(|connection| connection.will_guard());
         let mut queued = self.peers.clone().publish_guarded(message.clone(), spread, guard);
         let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
-        let here = LocalResult { matched, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
+        let here =
+            LocalResult { matched, peers_decide, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
         // Another node can still reject the message. A source then repeats it, so its next one must not be sent yet.
         let must_settle = self.config.queue_policy == QueuePolicy::Reject && from.is_source();
         let follow = move |charge: PendingAcks| match this.acknowledge(charge, here, message, incarnation) {
@@ -234,7 +256,7 @@ impl Publisher {
         message: Arc<Message>,
         incarnation: Incarnation,
     ) -> PublishProgress {
-        let LocalResult { matched, unserved, client_hash, backpressure, is_rejected } = here;
+        let LocalResult { matched, peers_decide, unserved, client_hash, backpressure, is_rejected } = here;
         // The message also counts as matched if it was queued for another node, including one that subscribed after the
         // recipients were chosen.
         let matched = matched || charge.nodes > 0;
@@ -242,7 +264,7 @@ impl Publisher {
             return PublishProgress::Complete(self.accept_if_lease_valid(incarnation, matched));
         }
         let deliveries = Box::pin(async move {
-            let PeerAcks { unserved: elsewhere, rejected } = charge.acks.await;
+            let PeerAcks { unserved: elsewhere, rejected, unmatched } = charge.acks.await;
             let mut taken = if is_rejected || rejected { Err(REJECTED_LATE) } else { Ok(()) };
             let here = unserved.into_iter().map(|group| unserved_locally(group, client_hash));
             for one in here.chain(elsewhere) {
@@ -252,7 +274,8 @@ impl Publisher {
             if let Some(backpressure) = backpressure {
                 backpressure.await;
             }
-            taken.and(require_lease(&*self.lease, incarnation))
+            taken.and(require_lease(&*self.lease, incarnation))?;
+            if peers_decide && unmatched { Err(UNMATCHED) } else { Ok(()) }
         });
         PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
     }
@@ -277,15 +300,5 @@ impl Publisher {
             require_lease(&*this.lease, incarnation)
         });
         PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
-    }
-}
-
-/// Remembers a message that matched no subscription, unless it is retained, addressed to a client or sent to a sink.
-fn record_match<O: Origin>(from: &O, message: &Message, matched: bool) {
-    let Some(connection) = from.connection() else { return };
-    if matched || from.exports().is_some_and(|planned| planned.is_required()) {
-        connection.record_matched(&message.topic);
-    } else if !message.retain && target_client(&message.topic).is_none() {
-        connection.record_undelivered(UndeliveredCause::NoSubscriber, &message.topic);
     }
 }

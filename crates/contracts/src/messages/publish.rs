@@ -27,6 +27,9 @@ pub struct NodeDelivery {
     pub id: u64,
     /// The publisher's client id, which `$where` conditions can read. `None` for messages from the broker itself.
     pub publisher: Option<ClientId>,
+    /// The message follows a pattern route, which does not prove that it has a subscriber. The node reports if it has
+    /// none.
+    pub is_tentative: bool,
 }
 
 impl NodeDelivery {
@@ -40,20 +43,37 @@ impl NodeDelivery {
             client_hash: 0,
             id: 0,
             publisher: None,
+            is_tentative: false,
         }
     }
 
     /// Selects only the non-shared subscribers.
     #[must_use]
     pub const fn plain() -> Self {
-        NodeDelivery { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0, publisher: None }
+        NodeDelivery {
+            plain: true,
+            groups: Vec::new(),
+            except: None,
+            client_hash: 0,
+            id: 0,
+            publisher: None,
+            is_tentative: false,
+        }
     }
 
     /// Selects no subscribers. A message that is sent with this selection is only a placeholder for a will, and later
     /// QoS 0 messages must not be delivered before that will.
     #[must_use]
     pub const fn none() -> Self {
-        NodeDelivery { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0, publisher: None }
+        NodeDelivery {
+            plain: false,
+            groups: Vec::new(),
+            except: None,
+            client_hash: 0,
+            id: 0,
+            publisher: None,
+            is_tentative: false,
+        }
     }
 
     /// Returns true if the node must deliver to this shared group.
@@ -92,6 +112,14 @@ impl FanOut {
     pub fn with_message_id(mut self, id: u64) -> Self {
         self.local.id = id;
         self.peers.iter_mut().for_each(|(_, part)| part.id = id);
+        self
+    }
+
+    /// Sets [`NodeDelivery::is_tentative`] for the local node and all peers.
+    #[must_use]
+    pub fn with_tentative(mut self, is_tentative: bool) -> Self {
+        self.local.is_tentative = is_tentative;
+        self.peers.iter_mut().for_each(|(_, part)| part.is_tentative = is_tentative);
         self
     }
 
@@ -177,6 +205,12 @@ pub trait PeerPublisher: Send + Sync + 'static {
     /// message is dropped and counted.
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>);
 
+    /// Like [`Self::publish_to_peers`], but returns the peers' responses.
+    fn publish_to_peers_with_acks(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) -> PendingAcks {
+        self.publish_to_peers(message, peers);
+        PendingAcks::none()
+    }
+
     /// Sends a QoS 1 or 2 message. Resolves once the message is queued for every peer in the fan-out and for peers that
     /// subscribed in the meantime; this wait is the publisher's backpressure. To preserve order, the caller must await
     /// it before sending the publisher's next message. The caller acknowledges the message once [`PendingAcks::acks`]
@@ -219,6 +253,8 @@ pub struct PeerAcks {
     pub unserved: Vec<UnservedGroup>,
     /// True if any peer reported [`LocalDeliveryOutcome::rejected`].
     pub rejected: bool,
+    /// True if there were peers, and each reported [`LocalDeliveryOutcome::unmatched`].
+    pub unmatched: bool,
 }
 
 impl PendingAcks {
@@ -272,6 +308,8 @@ pub struct LocalDeliveryOutcome {
     pub ack_delay: Option<Duration>,
     /// A queue was full, and the queue policy is `reject`.
     pub rejected: bool,
+    /// The delivery was [tentative](NodeDelivery::is_tentative), and no subscription matched.
+    pub unmatched: bool,
 }
 
 /// Delivers forwarded messages and due wills to this node's subscribers. Implemented by the broker.

@@ -24,7 +24,16 @@ impl InboxState {
         {
             return None;
         }
-        Some(Outcome::Queued(self.fan_out(publish, place, false)))
+        let queued = self.fan_out(publish, place, false);
+        let is_unmatched = queued.inboxes == 0 && self.has_format_8() && !self.has_subscriber(publish);
+        Some(if is_unmatched { Outcome::Unmatched } else { Outcome::Queued(queued) })
+    }
+
+    /// A subscriber counts even if its inbox is full, or if No Local suppresses the message.
+    fn has_subscriber(&self, Publish { message, to, .. }: &Publish) -> bool {
+        let mut found = !to.shared.is_empty();
+        self.filters.for_each_plain_match(&message.topic, &to.conditions, to.routes_index, |_, _| found = true);
+        found
     }
 
     pub(crate) fn accept(

@@ -131,10 +131,11 @@ impl World {
     }
 
     pub(crate) fn publish_times(&mut self, times: usize, publish: Publish) -> EnqueueResult {
-        let Outcome::Queued(queued) = self.operate_all(vec![Operation::Publish(publish); times]) else {
-            panic!("stale")
-        };
-        queued
+        match self.operate_all(vec![Operation::Publish(publish); times]) {
+            Outcome::Queued(queued) => queued,
+            Outcome::Unmatched => EnqueueResult::default(),
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) fn items(&self, reader: Reader) -> Vec<Item<LogPosition>> {

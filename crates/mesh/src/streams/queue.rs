@@ -37,6 +37,7 @@ pub struct PendingReceipt(oneshot::Receiver<Receipt>);
 struct Receipt {
     /// The peer's response to the item, usually empty.
     response: Bytes,
+    may_be_resent: bool,
     /// The time until which the sender must wait, if the peer requested throttling.
     throttle_until: Option<Instant>,
 }
@@ -51,12 +52,18 @@ impl PendingReceipt {
     /// Waits for the peer's acknowledgement and returns its response, which is usually empty. Returns `None` if the
     /// stream closed first.
     pub async fn wait_for_response(self) -> Option<Bytes> {
+        self.wait_for_receipt().await.map(|(response, _)| response)
+    }
+
+    /// Like [`Self::wait_for_response`], but also returns whether the item may have been sent more than once. If so, the
+    /// peer may have handled it differently before a restart.
+    pub async fn wait_for_receipt(self) -> Option<(Bytes, bool)> {
         let receipt = self.0.await.ok()?;
         if let Some(until) = receipt.throttle_until {
             // Throttling is rare, so the timer is boxed to keep this future small for every message.
             Box::pin(sleep_until(until)).await;
         }
-        Some(receipt.response)
+        Some((receipt.response, receipt.may_be_resent))
     }
 }
 
@@ -83,6 +90,8 @@ struct QueueState {
     first: u64,
     /// The number of items at the front of the queue that are in flight.
     in_flight: usize,
+    /// Items with a lower sequence number may have been sent more than once.
+    resent_below: u64,
     closed: bool,
 }
 
@@ -162,11 +171,14 @@ impl StreamQueue {
                 can_wait: false,
             });
         }
+        waiting.resent_below = waiting.first + waiting.items.len() as u64;
     }
 
     /// Marks all in-flight items for retransmission.
     pub(crate) fn rewind(&self) {
-        self.state.lock().in_flight = 0;
+        let mut waiting = self.state.lock();
+        waiting.in_flight = 0;
+        waiting.resent_below = waiting.first + waiting.items.len() as u64;
     }
 
     /// Returns the next batch of unsent items and the sequence number that follows its last item.
@@ -214,10 +226,11 @@ impl StreamQueue {
         {
             let response = answers.remove(&waiting.first).unwrap_or_default();
             let throttle_until = waits.get(&waiting.first).copied();
+            let may_be_resent = waiting.first < waiting.resent_below;
             waiting.first += 1;
             waiting.in_flight = waiting.in_flight.saturating_sub(1);
             if let Some(taken) = item.receipt {
-                let _ = taken.send(Receipt { response, throttle_until });
+                let _ = taken.send(Receipt { response, may_be_resent, throttle_until });
             }
         }
     }
@@ -260,6 +273,17 @@ fn cost_kib(bytes: &Bytes) -> u32 {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[tokio::test]
+    async fn a_receipt_reports_that_its_item_preceded_a_restart() {
+        let queue = StreamQueue::new();
+        let earlier = queue.try_push(Bytes::new(), false).unwrap();
+        queue.restart(7, vec![Bytes::new()]);
+        let later = queue.try_push(Bytes::new(), false).unwrap();
+        queue.acknowledge_before(4, Vec::new(), &[]);
+        assert_eq!(earlier.wait_for_receipt().await, Some((Bytes::new(), true)));
+        assert_eq!(later.wait_for_receipt().await, Some((Bytes::new(), false)));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_says_how_long_its_items_have_waited() {

@@ -397,7 +397,7 @@ fn version_1_stream_encoding_is_stable() {
     hold("stream-item-partial", &[("with everything", item(partial))]);
     hold("stream-item-partial-hashed", &[("with the publisher's hash", item(hashed))]);
     hold("stream-item-partial-known", &[("with the message's number", item(known))]);
-    hold("not-served", &[("two groups", NotServed { groups: vec![0, 300], rejected: false })]);
+    hold("not-served", &[("two groups", NotServed { groups: vec![0, 300], ..NotServed::default() })]);
 }
 
 #[test]

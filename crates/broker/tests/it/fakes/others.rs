@@ -76,7 +76,7 @@ impl PeerPublisher for FakePeers {
             if let Some(answer) = answer {
                 drop(answer.await);
             }
-            PeerAcks { unserved, rejected: false }
+            PeerAcks { unserved, ..PeerAcks::default() }
         });
         PendingAcks { nodes, acks }.into_ready()
     }

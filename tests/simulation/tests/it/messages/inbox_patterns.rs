@@ -39,7 +39,7 @@ fn wait_for_confirmation(c: &mut Cluster) {
     c.until("the routes are confirmed", |c| leader_state_is(c, group, |state| state.routes_to_confirm().is_none()));
 }
 
-fn announce_pattern(c: &mut Cluster) -> Vec<Client> {
+pub(super) fn announce_pattern(c: &mut Cluster) -> Vec<Client> {
     let fleet = begin_fleet(c);
     wait_for_confirmation(c);
     fleet

@@ -6,5 +6,6 @@ mod forwarding;
 mod inbox_patterns;
 mod lookups;
 mod pattern_routes;
+mod unmatched;
 mod watches;
 mod will_order;

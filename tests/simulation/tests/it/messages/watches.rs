@@ -12,7 +12,7 @@ fn is_watched(c: &Cluster) -> bool {
 }
 
 /// Publishes until the device's location is cached.
-fn make_busy(c: &mut Cluster, publisher: &Client) {
+pub(super) fn make_busy(c: &mut Cluster, publisher: &Client) {
     for _ in 0..3 {
         c.publish(publisher, TOPIC, "busy", QoS::AtLeastOnce);
     }

@@ -1,0 +1,63 @@
+//! Reports that a message has no subscriber. After a pattern route, only its destinations know that.
+
+use crate::{
+    connection::activity::UndeliveredCause,
+    delivery::outcome::{PublishOutcomeFuture, PublishProgress, UNMATCHED},
+    permissions::target_client,
+    publish::origin::Origin,
+};
+use rollcall_contracts::PendingAcks;
+use rollcall_session::PublishOutcome;
+use rollcall_types::{Message, QoS};
+use std::{sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// How long an HTTP publish at QoS 0 waits for the other nodes. After that, it counts as matched.
+const QOS_0_RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Returns true if the publisher learns whether its message matched: from a PUBACK, a PUBREC or an HTTP response.
+pub(super) fn is_match_reported(from: &impl Origin, qos: QoS) -> bool {
+    if from.connection().is_some() { qos > QoS::AtMostOnce } else { !from.is_source() && !from.is_will() }
+}
+
+/// Accepts a QoS 0 message once the other nodes have reported whether it matched.
+pub(super) fn accept_after_responses(pending: PendingAcks) -> PublishProgress {
+    let deliveries = Box::pin(async move {
+        match timeout(QOS_0_RESPONSE_TIMEOUT, pending.acks).await {
+            Ok(acks) if acks.unmatched => Err(UNMATCHED),
+            _ => Ok(()),
+        }
+    });
+    PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
+}
+
+/// Calls [`record_match`] when the message is accepted.
+pub(super) fn record_match_later<O: Origin>(
+    from: &O,
+    message: &Arc<Message>,
+    progress: PublishProgress,
+) -> PublishProgress {
+    let (from, message) = (from.clone(), message.clone());
+    progress.after_dispatch(move |progress| {
+        let deliveries = Box::pin(async move {
+            match progress.outcome().await {
+                PublishOutcome::Accepted { matched } => {
+                    record_match(&from, &message, matched);
+                    matched.then_some(()).ok_or(UNMATCHED)
+                }
+                failure => Err(failure),
+            }
+        });
+        PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
+    })
+}
+
+/// Remembers a message that matched no subscription, unless it is retained, addressed to a client or sent to a sink.
+pub(super) fn record_match<O: Origin>(from: &O, message: &Message, matched: bool) {
+    let Some(connection) = from.connection() else { return };
+    if matched || from.exports().is_some_and(|planned| planned.is_required()) {
+        connection.record_matched(&message.topic);
+    } else if !message.retain && target_client(&message.topic).is_none() {
+        connection.record_undelivered(UndeliveredCause::NoSubscriber, &message.topic);
+    }
+}
