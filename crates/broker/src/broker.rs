@@ -211,7 +211,16 @@ impl Broker {
         let interests = InterestQueries::new(&resources, &inboxes);
         let diagnostics = ClientDiagnostics::new(&resources, &inboxes, &sessions, &retained);
         let data_plane = HttpDataPlane::new(&publisher, &clients);
-        let peer_server = PeerServer::new(&resources, &inboxes, &handover, &wills, &clients, &interests, &diagnostics);
+        let peer_server = PeerServer::new(
+            &resources,
+            &inboxes,
+            &handover,
+            &wills,
+            &connector.coordinator,
+            &clients,
+            &interests,
+            &diagnostics,
+        );
         let drainer = Drainer::new(&resources, &handover);
         let shedder = Shedder::new(&resources, &drainer);
         let reconciler = Reconciler::new(&resources, &sessions, &events);

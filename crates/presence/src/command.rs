@@ -80,6 +80,15 @@ pub enum Operation {
     ClaimWithHistory { details: Box<ClaimDetails>, with_session: bool },
     /// Adds or removes watches of the incarnation that sent the batch. Since format version 8.
     ChangeWatches(WatchChange),
+    /// Like [`Operation::SessionClaim`], but returns [`crate::Outcome::Deferred`] instead of taking over a connection
+    /// with a will on another node. Since format version 8.
+    DeferrableClaim(Box<ClaimDetails>),
+    /// Like [`Operation::DeferrableClaim`], with the client's history. A connection without a will also defers it,
+    /// because its messages may wait for lookups. Since format version 8.
+    DeferrableClaimWithHistory(Box<ClaimDetails>),
+    /// Like the previous two, but the connections of the `exempt` owners do not defer it. It is a separate variant so
+    /// that the usual claim has no additional bytes. Since format version 8.
+    DeferrableClaimExcept { details: Box<ClaimDetails>, with_history: bool, exempt: Box<[Owner]> },
 }
 
 impl Operation {
@@ -91,7 +100,11 @@ impl Operation {
             Operation::ChangeKeepAlive { .. } => 2,
             Operation::GuardedClaim(_) | Operation::ChangeSessionExpiry { .. } => 3,
             Operation::SessionClaim(_) => 6,
-            Operation::ClaimWithHistory { .. } | Operation::ChangeWatches(_) => 8,
+            Operation::ClaimWithHistory { .. }
+            | Operation::ChangeWatches(_)
+            | Operation::DeferrableClaim(_)
+            | Operation::DeferrableClaimWithHistory(_)
+            | Operation::DeferrableClaimExcept { .. } => 8,
         }
     }
 }

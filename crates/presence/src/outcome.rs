@@ -45,6 +45,14 @@ pub enum Outcome {
         session: Option<Epoch>,
         history: Box<ClaimHistory>,
     },
+    /// A deferrable claim changed nothing, and may be proposed again under a new number. Since format version 8.
+    Deferred {
+        /// The claim that it would have replaced; `None` in the response to a retry.
+        holder: Option<ReplacedClaim>,
+        /// In the response to a retry, the sender's last revoked claim on the client id. If it is newer than the
+        /// sender's earlier batches, the first attempt was granted, and the outcome means [`Outcome::ClaimedAndGone`].
+        revoked: Option<Epoch>,
+    },
 }
 
 impl Outcome {
@@ -52,7 +60,7 @@ impl Outcome {
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
-            Outcome::ClaimedWithHistory { .. } => 8,
+            Outcome::ClaimedWithHistory { .. } | Outcome::Deferred { .. } => 8,
             Outcome::SessionClaimed { .. } => 6,
             Outcome::Changed => 2,
             _ => 1,

@@ -2,6 +2,7 @@
 
 use crate::{
     admin::{clients::ClientAdmin, diagnostics::ClientDiagnostics, interests::InterestQueries},
+    connect::takeover::TakeoverCoordinator,
     diagnostics::{packet_traces::PacketTraces, refusals::RefusalLog},
     export_flush::ExportFlush,
     handover::Handover,
@@ -25,6 +26,7 @@ pub struct PeerServer {
     inboxes: Arc<Inboxes>,
     handover: Arc<Handover>,
     wills: Arc<Wills>,
+    takeovers: Arc<TakeoverCoordinator>,
     slow_subscribers: SlowSubscribers,
     export_flush: ExportFlush,
     clients: Arc<ClientAdmin>,
@@ -36,11 +38,13 @@ pub struct PeerServer {
 }
 
 impl PeerServer {
+    #[allow(clippy::too_many_arguments)]
     pub(crate) fn new(
         resources: &Resources,
         inboxes: &Arc<Inboxes>,
         handover: &Arc<Handover>,
         wills: &Arc<Wills>,
+        takeovers: &Arc<TakeoverCoordinator>,
         clients: &Arc<ClientAdmin>,
         interests: &Arc<InterestQueries>,
         diagnostics: &Arc<ClientDiagnostics>,
@@ -50,6 +54,7 @@ impl PeerServer {
             inboxes: inboxes.clone(),
             handover: handover.clone(),
             wills: wills.clone(),
+            takeovers: takeovers.clone(),
             slow_subscribers: SlowSubscribers::new(resources, inboxes),
             export_flush: ExportFlush::new(resources),
             clients: clients.clone(),
@@ -105,6 +110,9 @@ impl PeerServer {
             }
             PeerRequest::FlushWill { partition, through, client_id, topic } => {
                 encode_flushed(self.wills.flush_one(partition, through, &client_id, &topic).await)
+            }
+            PeerRequest::PrepareTakeover { client_id, claim, discard_backlog } => {
+                encode(&self.takeovers.prepare(&client_id, claim, discard_backlog).await)
             }
             PeerRequest::DiscardSession { client_id, epoch } => self.handover.discard_session(&client_id, epoch).await,
             PeerRequest::GetSession { client_id } => {

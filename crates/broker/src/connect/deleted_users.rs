@@ -14,7 +14,7 @@ impl Connector {
         client_id: &ClientId,
         details: impl Fn() -> ClaimDetails,
     ) -> Result<ClaimGranted, ClaimError> {
-        let result = self.store.claim(details()).await;
+        let result = self.coordinator.claim(client_id, &details).await;
         if result == Err(ClaimError::OtherAccount)
             && Box::pin(self.free_id_of_deleted_user(client_id)).await == Some(true)
         {

@@ -9,6 +9,7 @@ use rollcall_contracts::{ClaimError, ConnectionEnd, ConnectionRecord, PresenceSt
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::{runtime::Handle, time::timeout};
+use tokio_util::sync::CancellationToken;
 
 /// How long the end of a connection waits for its messages to be routed. It is shorter than the grace period of
 /// the reconciliation.
@@ -36,7 +37,7 @@ impl Connector {
     /// newer one replaced it, ends or stores the session, and then releases the claim unless it has already ended.
     fn finish_connection(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> Option<RecordFuture> {
         connection.signals.mark_closed();
-        if let Some(waits) = connection.lookup_waits.get().filter(|_| !Mutant::ReleaseBeforeRouting.is_on()) {
+        if let Some(waits) = connection.lookup_waits.lock().as_ref().filter(|_| !Mutant::ReleaseBeforeRouting.is_on()) {
             waits.cancel();
         }
         self.expiries.untrack(connection);
@@ -143,6 +144,11 @@ impl HeldClaim {
         self.session_present
     }
 
+    /// Records that the client's DISCONNECT was read but waits behind other packets. A takeover then waits for it.
+    pub fn record_waiting_disconnect(&self) {
+        self.connection.waiting_disconnect.get_or_init(CancellationToken::new);
+    }
+
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.
     pub fn release(self, reason: DisconnectReason) {
         drop(self.release_inner(reason));
@@ -167,6 +173,9 @@ impl Drop for HeldClaim {
     fn drop(&mut self) {
         if !self.released {
             drop(self.connector.finish_connection(&self.connection, DisconnectReason::ConnectionLost));
+        }
+        if let Some(released) = self.connection.waiting_disconnect.get() {
+            released.cancel();
         }
     }
 }

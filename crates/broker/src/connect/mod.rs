@@ -7,6 +7,7 @@ pub(crate) mod deleted_users;
 pub(crate) mod flapping;
 pub(crate) mod held_claim;
 pub(crate) mod inbox;
+pub(crate) mod takeover;
 
 use crate::{
     access::AccessEnforcer,
@@ -18,6 +19,7 @@ use crate::{
         flapping::FlappingLimit,
         held_claim::{HeldClaim, UnattachedClaim},
         inbox::{IMPORTED_SESSION_EPOCH, InboxAttacher},
+        takeover::TakeoverCoordinator,
     },
     connection::{
         Connection, ConnectionParams,
@@ -82,6 +84,7 @@ pub struct Connector {
     enricher: Arc<Enricher>,
     closed: Arc<ClosedConnections>,
     read_checks: Arc<ReadChecks>,
+    pub(crate) coordinator: Arc<TakeoverCoordinator>,
     takeovers: FlappingLimit,
     contention_log_limit: FlappingLimit,
 }
@@ -153,6 +156,7 @@ impl Connector {
             enricher: resources.enricher.clone(),
             closed: resources.closed_connections.clone(),
             read_checks: read_checks(resources, shared),
+            coordinator: TakeoverCoordinator::new(resources, delivery),
             takeovers: FlappingLimit::default(),
             contention_log_limit: FlappingLimit::default(),
         })
@@ -426,7 +430,7 @@ fn close_replaced_connection(displaced: Option<Arc<Connection>>) {
 
 fn refusal_for_claim_error(error: ClaimError) -> ConnectRefusal {
     match error {
-        ClaimError::Unavailable => ConnectRefusal::Unavailable,
+        ClaimError::Unavailable | ClaimError::Deferred(_) => ConnectRefusal::Unavailable,
         ClaimError::NotServing => ConnectRefusal::NotServing,
         ClaimError::Displaced => ConnectRefusal::Displaced,
         ClaimError::OtherAccount => ConnectRefusal::OtherAccount,

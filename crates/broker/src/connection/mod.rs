@@ -72,8 +72,11 @@ pub struct Connection {
     pub(crate) claimed_at: Option<BootTime>,
     /// Set if a waiting message failed after the connection closed. The later ones then fail too, to keep their order.
     pub(crate) has_abandoned_publish: AtomicBool,
-    /// Created for the first message that waits for a lookup, and cancelled when the connection ends.
-    pub(crate) lookup_waits: OnceLock<CancellationToken>,
+    /// Created for the first message that waits for a lookup, and cancelled when the connection ends. A request to
+    /// prepare a takeover cancels and removes it.
+    pub(crate) lookup_waits: Mutex<Option<CancellationToken>>,
+    /// Created if the client's DISCONNECT waits behind other packets, and cancelled once the claim is given up.
+    pub(crate) waiting_disconnect: OnceLock<CancellationToken>,
     /// True if the presence store has already ended the claim, so no release is needed.
     claim_ended: AtomicBool,
     /// True if the connection has, or has ever had, credentials that expire.
@@ -130,7 +133,8 @@ impl Connection {
             recent_message_ids: Mutex::default(),
             claimed_at: None,
             has_abandoned_publish: AtomicBool::new(false),
-            lookup_waits: OnceLock::new(),
+            lookup_waits: Mutex::default(),
+            waiting_disconnect: OnceLock::new(),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
             read_checks: None,

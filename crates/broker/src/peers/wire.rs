@@ -7,6 +7,7 @@ use rollcall_contracts::{
     ConnectionRecord, PacketFilter, PolicyImpact, Refusal, RefusalQuery, RefusalRecord, RoutingCounts, TracedPacket,
 };
 use rollcall_inbox::{Audience, ClientBacklog};
+use rollcall_presence::ReplacedClaim;
 use rollcall_resources::integration::NodeTrace;
 use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, MessageId, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -144,6 +145,14 @@ pub(crate) enum PeerRequest {
     },
     /// Counts the node's folded and broadcast subscriptions. Read-only.
     CountRouting,
+    /// Routes the waiting messages of the connection with this claim. The reply is `Flushed` if the takeover may proceed,
+    /// `Unavailable` while messages or a release are pending, and `None` if the claim's incarnation has ended.
+    PrepareTakeover {
+        client_id: ClientId,
+        claim: ReplacedClaim,
+        /// Skips the packets that are ahead of a waiting DISCONNECT.
+        discard_backlog: bool,
+    },
 }
 
 /// Identifies the session to locate for a handover.

@@ -64,7 +64,7 @@ impl<O: Origin> Unrouted<O> {
         let (unrouted, (dispatched, progress)) = (self.publisher.delivery.unrouted.clone(), oneshot::channel());
         let (client_id, bytes) = (self.from.client_id().clone(), counted_bytes(&self.message) as usize);
         let connection = self.from.connection().filter(|_| pending.has_lookups());
-        let ended = connection.map(|from| from.lookup_waits.get_or_init(CancellationToken::new).clone());
+        let ended = connection.map(|from| from.lookup_waits.lock().get_or_insert_default().clone());
         unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {
             let turn = Turn { locations: locate_until(pending, ended).await, is_queued: true };
             if self.follows_abandoned_message() {

@@ -4,7 +4,8 @@ use crate::CallError;
 use async_trait::async_trait;
 use rollcall_presence::{ClaimDetails, ClaimHistory, ClientSummary, Location, ReplacedClaim, WatchChange};
 use rollcall_types::{
-    ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, NodeName, PartitionId,
+    ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, NodeName, Owner,
+    PartitionId,
 };
 use std::{pin::Pin, sync::Arc, time::Instant};
 
@@ -14,6 +15,12 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// Commits a claim on a quorum. If the caller drops the future, the store queues a release after the claim, so that
     /// no claim is leaked.
     async fn claim(&self, details: ClaimDetails) -> Result<ClaimGranted, ClaimError>;
+
+    /// Like [`Self::claim`], but may return [`ClaimError::Deferred`] instead of taking over a connection on another
+    /// node, unless its owner is exempt.
+    async fn claim_or_defer(&self, details: ClaimDetails, _exempt: Vec<Owner>) -> Result<ClaimGranted, ClaimError> {
+        self.claim(details).await
+    }
 
     /// Returns a future that notifies the other nodes in the claim's history, or `None` if there are none. It resolves
     /// once each of them has confirmed that it no longer has the client, or is fenced. Dropping it stops the retries.
@@ -191,6 +198,9 @@ pub enum ClaimError {
     /// The connection's details, mainly its will, exceed the size limit of a claim. Not applied; do not retry.
     #[error("the will and the connection details are too large")]
     TooLarge,
+    /// Another node holds the client id, with this claim if it is known. Not applied; let that node prepare, and retry.
+    #[error("the client's previous connection must finish first")]
+    Deferred(Option<ReplacedClaim>),
 }
 
 /// The linearizable result of a status query.

@@ -147,6 +147,9 @@ impl Engine {
                 false
             }
         };
+        if let Some(held) = self.claim.as_ref().filter(|_| backlog.has_disconnect()) {
+            held.record_waiting_disconnect();
+        }
         if is_closed || backlog.has_disconnect() {
             deadlines.left_at.get_or_insert(now);
             deadlines.is_orderly = self.throttled.is_none() && (backlog.has_disconnect() || blocked.is_some());

@@ -144,3 +144,18 @@ async fn a_client_need_not_wait_for_connack_to_publish_and_leave() {
     }
     assert_eq!(world.peers.published.lock().unwrap().len(), 2);
 }
+
+#[tokio::test]
+async fn a_reconnect_claims_only_after_a_waiting_disconnect_is_released() {
+    let retained = Arc::new(FakeRetained::default());
+    let extensions = Extensions { retained: Some(retained.clone()), ..Extensions::default() };
+    let world = World::extended(Limits::default(), extensions).await;
+    let (_never_committed, waiting) = oneshot::channel();
+    *retained.kept_late.lock().unwrap() = Some(waiting);
+    let mut old = world.connect(&v311("a", 60)).await;
+    old.send(&[&publish(0x33, 5, b"", b"1")[..], DISCONNECT].concat()).await;
+    old.0.shutdown().await.unwrap();
+    sees_nothing(&old).await;
+    let _new = world.connect(&v311("a", 60)).await;
+    assert_eq!(world.store.released()[0].1, DisconnectReason::Normal);
+}

@@ -61,6 +61,11 @@ impl PartitionState {
                 let outcome = self.claim(owner, number, *details, ClaimKind::guarded(with_session));
                 self.add_history(&client_id, outcome)
             }
+            Operation::DeferrableClaim(details) => self.claim_or_defer(owner, number, details, false, &[]),
+            Operation::DeferrableClaimWithHistory(details) => self.claim_or_defer(owner, number, details, true, &[]),
+            Operation::DeferrableClaimExcept { details, with_history, exempt } => {
+                self.claim_or_defer(owner, number, details, with_history, &exempt)
+            }
             Operation::Release { client_id, epoch, reason } => {
                 // Only the owner may release a claim, because no other node can know that the connection ended.
                 self.end_claim_if(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
@@ -110,6 +115,13 @@ impl PartitionState {
             Operation::ClaimWithHistory { details, with_session } => {
                 let outcome = claimed(details, ClaimKind::guarded(*with_session));
                 self.add_history(&details.client_id, outcome)
+            }
+            Operation::DeferrableClaim(details) => self.outcome_of_deferrable_retry(owner, number, details, false),
+            Operation::DeferrableClaimWithHistory(details) => {
+                self.outcome_of_deferrable_retry(owner, number, details, true)
+            }
+            Operation::DeferrableClaimExcept { details, with_history, .. } => {
+                self.outcome_of_deferrable_retry(owner, number, details, *with_history)
             }
             Operation::Release { .. } | Operation::Kick { .. } => Outcome::NotCurrent,
             // A retried keep-alive change reports success if the claim is still active, because it was then also active

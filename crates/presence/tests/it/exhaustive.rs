@@ -215,7 +215,10 @@ impl Moment {
                             && self.holds_claim_numbered(*by, number, &operation)
                     }
                     Outcome::ClaimedAndGone => !self.holds_claim_numbered(*by, number, &operation),
-                    Outcome::Ended { .. } | Outcome::Changed | Outcome::Refused(Refusal::OtherAccount) => false,
+                    Outcome::Ended { .. }
+                    | Outcome::Changed
+                    | Outcome::Deferred { .. }
+                    | Outcome::Refused(Refusal::OtherAccount) => false,
                 };
                 answered && state == self.state
             })
@@ -283,6 +286,9 @@ fn is_true(
         Operation::Claim(claim)
         | Operation::GuardedClaim(claim)
         | Operation::SessionClaim(claim)
+        | Operation::DeferrableClaim(claim)
+        | Operation::DeferrableClaimWithHistory(claim)
+        | Operation::DeferrableClaimExcept { details: claim, .. }
         | Operation::ClaimWithHistory { details: claim, .. } => claim.client_id.as_str(),
         Operation::Release { client_id, .. }
         | Operation::Kick { client_id, .. }
@@ -319,7 +325,9 @@ fn is_true(
         Outcome::Changed => false,
         Outcome::Refused(Refusal::Fenced) => before.is_fenced(by) && before == after,
         // The next number is never behind a gap, nor known; and nobody asks for binding here.
-        Outcome::ClaimedAndGone | Outcome::Refused(Refusal::Gap { .. } | Refusal::OtherAccount) => false,
+        Outcome::Deferred { .. }
+        | Outcome::ClaimedAndGone
+        | Outcome::Refused(Refusal::Gap { .. } | Refusal::OtherAccount) => false,
     }
 }
 

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod deferrals;
 mod exhaustive;
 mod feed;
 mod forgetting;

@@ -119,6 +119,9 @@ impl Naive {
                 Operation::Claim(details)
                 | Operation::GuardedClaim(details)
                 | Operation::SessionClaim(details)
+                | Operation::DeferrableClaim(details)
+                | Operation::DeferrableClaimWithHistory(details)
+                | Operation::DeferrableClaimExcept { details, .. }
                 | Operation::ClaimWithHistory { details, .. } => details,
                 Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
                     let last = self.last_claim(client_id.as_str()).filter(|claim| claim.epoch == epoch);
@@ -142,6 +145,9 @@ impl Naive {
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, None),
             Operation::ChangeWatches(_) => Outcome::Changed,
+            Operation::DeferrableClaim(_)
+            | Operation::DeferrableClaimWithHistory(_)
+            | Operation::DeferrableClaimExcept { .. } => unreachable!("the model generates no deferrable claims"),
             Operation::GuardedClaim(details)
             | Operation::SessionClaim(details)
             | Operation::ClaimWithHistory { details, .. } => {

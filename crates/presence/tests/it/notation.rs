@@ -152,6 +152,7 @@ pub(crate) fn write_outcome(outcome: &Outcome) -> String {
         &Outcome::ClaimedWithHistory { epoch, displaced, .. } => write_outcome(&Outcome::Claimed { epoch, displaced }),
         Outcome::ClaimedAndGone => "claimed and gone".to_owned(),
         Outcome::Ended { owner, epoch } => format!("ended epoch {epoch} of {}", write_owner(*owner)),
+        Outcome::Deferred { .. } => "deferred".to_owned(),
         Outcome::Changed => "changed".to_owned(),
         Outcome::NotCurrent => "not current".to_owned(),
         Outcome::Refused(Refusal::Fenced) => "refused: fenced".to_owned(),

@@ -249,6 +249,7 @@ fn kind(outcome: &Outcome) -> &'static str {
         Outcome::SessionClaimed { epoch, session, .. } if epoch == session => "session begun",
         Outcome::SessionClaimed { .. } => "session resumed",
         Outcome::ClaimedWithHistory { .. } => "claimed with history",
+        Outcome::Deferred { .. } => "deferred",
         Outcome::ClaimedAndGone => "gone",
         Outcome::Ended { .. } => "ended",
         Outcome::Changed => "changed",

@@ -133,7 +133,10 @@ fn format_1_outcome_encoding_is_stable() {
         Outcome::Refused(Refusal::Fenced) => "outcome: refused, the incarnation is fenced",
         Outcome::Refused(Refusal::OtherAccount) => "outcome: refused, another account holds it",
         Outcome::Refused(Refusal::Gap { .. }) => "outcome: refused, numbers are missing",
-        Outcome::Changed | Outcome::SessionClaimed { .. } | Outcome::ClaimedWithHistory { .. } => "not of format 1",
+        Outcome::Changed
+        | Outcome::SessionClaimed { .. }
+        | Outcome::ClaimedWithHistory { .. }
+        | Outcome::Deferred { .. } => "not of format 1",
     });
 }
 

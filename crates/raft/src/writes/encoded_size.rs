@@ -13,7 +13,10 @@ pub(crate) fn operation_bytes(operation: &Operation) -> usize {
         Operation::Claim(details)
         | Operation::GuardedClaim(details)
         | Operation::SessionClaim(details)
+        | Operation::DeferrableClaim(details)
+        | Operation::DeferrableClaimWithHistory(details)
         | Operation::ClaimWithHistory { details, .. } => claim_bytes(details),
+        Operation::DeferrableClaimExcept { details, exempt, .. } => claim_bytes(details) + exempt.len() * FIXED_BYTES,
         Operation::Release { client_id, .. }
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }

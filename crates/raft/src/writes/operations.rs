@@ -72,8 +72,9 @@ impl OutstandingOperations {
 
 /// A queued operation and the channel to its caller.
 pub(crate) enum QueuedOperation {
-    /// A request to claim a client id, with the tracing span of its CONNECT if that is traced.
-    Claim(Box<ClaimDetails>, oneshot::Sender<Result<ClaimGranted, ClaimError>>, Span),
+    /// A request to claim a client id, with the tracing span of its CONNECT if that is traced. A deferrable claim lists
+    /// the exempt owners.
+    Claim(Box<ClaimDetails>, oneshot::Sender<Result<ClaimGranted, ClaimError>>, Span, Option<Vec<Owner>>),
     Release {
         client_id: ClientId,
         epoch: Epoch,
@@ -114,6 +115,7 @@ impl OperationQueue {
 
     async fn run(self, mut queue: mpsc::Receiver<QueuedOperation>) {
         let mut next = 1;
+        let mut last_granted = None;
         let mut waiting: VecDeque<QueuedOperation> = VecDeque::new();
         let mut received: Vec<QueuedOperation> = Vec::new();
         loop {
@@ -145,8 +147,10 @@ impl OperationQueue {
                 continue;
             }
             let mut behind = Vec::new();
+            let granted_before = last_granted;
+            last_granted = outcomes.iter().filter_map(granted_epoch).max().max(granted_before);
             for (queued, outcome) in waiting.drain(..count).zip(outcomes) {
-                if let Some(release) = complete_operation(queued, outcome) {
+                if let Some(release) = complete_operation(queued, outcome, granted_before) {
                     self.outstanding.add();
                     behind.push(release);
                 }
@@ -188,7 +192,7 @@ impl OperationQueue {
     /// Returns a tracing span for the batch, if a CONNECT in it is traced.
     fn span(&self, waiting: &VecDeque<QueuedOperation>, count: usize) -> Span {
         let of_claims = waiting.iter().take(count).filter_map(|queued| match queued {
-            QueuedOperation::Claim(_, _, span) => Some(span),
+            QueuedOperation::Claim(_, _, span, _) => Some(span),
             _ => None,
         });
         trace::batch_span(of_claims, |first| {
@@ -298,7 +302,8 @@ fn next_batch(waiting: &VecDeque<QueuedOperation>, claim: ClaimOperation) -> Vec
 
 fn to_operation(queued: &QueuedOperation, claim: ClaimOperation) -> Operation {
     match queued {
-        QueuedOperation::Claim(details, ..) => claim(details.clone()),
+        QueuedOperation::Claim(details, .., Some(exempt)) => claim(details.clone()).into_deferrable(exempt),
+        QueuedOperation::Claim(details, .., None) => claim(details.clone()),
         QueuedOperation::Release { client_id, epoch, reason, .. } => {
             Operation::Release { client_id: client_id.clone(), epoch: *epoch, reason: *reason }
         }
@@ -315,11 +320,25 @@ fn to_operation(queued: &QueuedOperation, claim: ClaimOperation) -> Operation {
     }
 }
 
+fn granted_epoch(outcome: &Outcome) -> Option<Epoch> {
+    match outcome {
+        Outcome::Claimed { epoch, .. }
+        | Outcome::SessionClaimed { epoch, .. }
+        | Outcome::ClaimedWithHistory { epoch, .. } => Some(*epoch),
+        Outcome::Deferred { revoked, .. } => *revoked,
+        _ => None,
+    }
+}
+
 /// Sends the outcome to the caller. If a claim was granted but its caller has stopped waiting, returns a release for
-/// that claim.
-fn complete_operation(queued: QueuedOperation, outcome: Outcome) -> Option<QueuedOperation> {
+/// that claim. `granted_before` is the highest epoch that earlier batches were granted.
+fn complete_operation(
+    queued: QueuedOperation,
+    outcome: Outcome,
+    granted_before: Option<Epoch>,
+) -> Option<QueuedOperation> {
     match queued {
-        QueuedOperation::Claim(details, reply, _) => {
+        QueuedOperation::Claim(details, reply, ..) => {
             let result = match outcome {
                 Outcome::Claimed { epoch, displaced } => {
                     Ok(ClaimGranted { epoch, displaced, session: None, history: None })
@@ -333,6 +352,8 @@ fn complete_operation(queued: QueuedOperation, outcome: Outcome) -> Option<Queue
                 Outcome::ClaimedAndGone | Outcome::Ended { .. } | Outcome::NotCurrent | Outcome::Changed => {
                     Err(ClaimError::Displaced)
                 }
+                Outcome::Deferred { revoked, .. } if revoked > granted_before => Err(ClaimError::Displaced),
+                Outcome::Deferred { holder, .. } => Err(ClaimError::Deferred(holder)),
                 Outcome::Refused(Refusal::OtherAccount) => Err(ClaimError::OtherAccount),
                 Outcome::Refused(Refusal::Fenced | Refusal::Gap { .. }) => Err(ClaimError::NotServing),
             };
@@ -364,7 +385,7 @@ fn complete_operation(queued: QueuedOperation, outcome: Outcome) -> Option<Queue
 
 fn reject_not_serving(queued: QueuedOperation) {
     match queued {
-        QueuedOperation::Claim(_, reply, _) => {
+        QueuedOperation::Claim(_, reply, ..) => {
             let _ = reply.send(Err(ClaimError::NotServing));
         }
         QueuedOperation::Kick(_, reply)
@@ -404,7 +425,7 @@ mod tests {
             will: Some(Will { message, delay_s: 0 }),
         };
         (0..count)
-            .map(|_| QueuedOperation::Claim(Box::new(details.clone()), oneshot::channel().0, Span::none()))
+            .map(|_| QueuedOperation::Claim(Box::new(details.clone()), oneshot::channel().0, Span::none(), None))
             .collect()
     }
 

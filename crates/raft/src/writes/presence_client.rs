@@ -137,6 +137,25 @@ impl PresenceClient {
         self.stop_serving().await;
     }
 
+    async fn submit_claim(
+        &self,
+        details: ClaimDetails,
+        exempt: Option<Vec<Owner>>,
+    ) -> Result<ClaimGranted, ClaimError> {
+        let (reply, answer) = oneshot::channel();
+        if claim_bytes(&details) > OPERATION_BYTES_MAX {
+            return Err(ClaimError::TooLarge);
+        }
+        let client_id = details.client_id.clone();
+        self.enqueue(&client_id, QueuedOperation::Claim(Box::new(details), reply, trace::current_span(), exempt))?;
+        match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
+            Ok(Ok(result)) => result.inspect(|granted| self.notify_displaced(client_id, granted)),
+            Ok(Err(_)) => Err(ClaimError::NotServing),
+            // If the claim is granted later, the queue finds the reply channel closed and releases the claim.
+            Err(_) => Err(ClaimError::Unavailable),
+        }
+    }
+
     /// After a takeover, notifies the node that had the client's previous connection, unless that is this node. That
     /// node then closes the connection without waiting for the feed.
     fn notify_displaced(&self, client_id: ClientId, granted: &ClaimGranted) {
@@ -201,18 +220,11 @@ impl ServingTerm {
 #[async_trait]
 impl PresenceStore for PresenceClient {
     async fn claim(&self, details: ClaimDetails) -> Result<ClaimGranted, ClaimError> {
-        let (reply, answer) = oneshot::channel();
-        if claim_bytes(&details) > OPERATION_BYTES_MAX {
-            return Err(ClaimError::TooLarge);
-        }
-        let client_id = details.client_id.clone();
-        self.enqueue(&client_id, QueuedOperation::Claim(Box::new(details), reply, trace::current_span()))?;
-        match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
-            Ok(Ok(result)) => result.inspect(|granted| self.notify_displaced(client_id, granted)),
-            Ok(Err(_)) => Err(ClaimError::NotServing),
-            // If the claim is granted later, the queue finds the reply channel closed and releases the claim.
-            Err(_) => Err(ClaimError::Unavailable),
-        }
+        self.submit_claim(details, None).await
+    }
+
+    async fn claim_or_defer(&self, details: ClaimDetails, exempt: Vec<Owner>) -> Result<ClaimGranted, ClaimError> {
+        self.submit_claim(details, self.groups.can_write_format(SCALE_OUT_FORMAT_VERSION).then_some(exempt)).await
     }
 
     fn confirm_revocations(&self, client_id: &ClientId, granted: &ClaimGranted) -> Option<RoutePropagation> {

@@ -40,7 +40,7 @@ impl<'a> Change<'a> {
         // The feed is read from one place; of a feed that was empty, from the beginning.
         let cursor = before.feed().last_position();
         let events = after.feed().after(cursor, usize::MAX).unwrap_or_default();
-        let claims = applied_claims(command, before);
+        let claims = applied_claims(command, before, &events);
         Change { partition: after.partition(), index, at: after.time(), after, events, claims }
     }
 
@@ -55,7 +55,13 @@ impl<'a> Change<'a> {
 }
 
 /// Which claims of a command are applied: those whose number is the next one of an incarnation that is not dead.
-fn applied_claims<'a>(command: &'a PartitionCommand, before: &PartitionState) -> Vec<&'a ClaimDetails> {
+/// A deferrable claim counts only if the next `Connected` is its own.
+fn applied_claims<'a>(
+    command: &'a PartitionCommand,
+    before: &PartitionState,
+    events: &[Arc<FeedEntry>],
+) -> Vec<&'a ClaimDetails> {
+    let connected: Vec<_> = events.iter().filter(|event| event.transition == Transition::Connected).collect();
     let dead = |owner: Owner| {
         before.is_fenced(owner)
             || command.housekeeping.iter().any(|step| {
@@ -75,6 +81,14 @@ fn applied_claims<'a>(command: &'a PartitionCommand, before: &PartitionState) ->
             | Operation::GuardedClaim(details)
             | Operation::SessionClaim(details)
             | Operation::ClaimWithHistory { details, .. } = operation
+            {
+                claims.push(&**details);
+            } else if let Operation::DeferrableClaim(details)
+            | Operation::DeferrableClaimWithHistory(details)
+            | Operation::DeferrableClaimExcept { details, .. } = operation
+                && connected
+                    .get(claims.len())
+                    .is_some_and(|next| next.owner == batch.owner && next.client_id == details.client_id)
             {
                 claims.push(&**details);
             }

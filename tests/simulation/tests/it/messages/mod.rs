@@ -6,6 +6,7 @@ mod forwarding;
 mod inbox_patterns;
 mod lookups;
 mod pattern_routes;
+mod takeovers;
 mod unmatched;
 mod watches;
 mod will_order;

@@ -1,0 +1,161 @@
+//! Lets a client's previous connection finish before a new claim revokes it: its waiting messages are routed, and a
+//! DISCONNECT that its node has read is committed, which discards the will (MQTT-3.14.4-3).
+//!
+//! The partition defers such a claim and names the owner. The new node asks that owner to prepare, and claims again.
+
+use crate::{
+    connection::registry::Registry,
+    delivery::{LocalDelivery, publisher_queues::PublisherQueues},
+    diagnostics::closed_connections::ClosedConnections,
+    peers::{
+        PeerClient,
+        wire::{PeerReply, PeerRequest},
+    },
+    resources::Resources,
+};
+use parking_lot::Mutex;
+use rollcall_contracts::{ClaimError, ClaimGranted, LeaseGate, PresenceStore};
+use rollcall_presence::{ClaimDetails, ReplacedClaim};
+use rollcall_session::CloseReason;
+use rollcall_types::{ClientId, DisconnectReason, Owner};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long an owner that does not respond delays a CONNECT.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
+/// Claims then do not wait for that owner for this long, nor while it stays unreachable.
+const EXEMPTION_PERIOD: Duration = Duration::from_secs(1);
+/// How long the owner waits for routing before it replies that it needs more time.
+const ROUTING_TIMEOUT: Duration = Duration::from_millis(100);
+/// After this long, the packets ahead of a waiting DISCONNECT are discarded.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an owner that responds delays a CONNECT. It outlasts a release that was sent to a failed leader.
+const DEFERRAL_MAX: Duration = Duration::from_secs(3);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(2);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
+
+/// Runs both sides of a deferred takeover.
+pub(crate) struct TakeoverCoordinator {
+    store: Arc<dyn PresenceStore>,
+    lease: Arc<dyn LeaseGate>,
+    registry: Arc<Registry>,
+    closed: Arc<ClosedConnections>,
+    unrouted: Arc<PublisherQueues>,
+    peers: PeerClient,
+    /// The owners that failed to respond, and when the exemption of each ends.
+    unresponsive: Mutex<BTreeMap<Owner, Instant>>,
+}
+
+impl TakeoverCoordinator {
+    pub(crate) fn new(resources: &Resources, delivery: &LocalDelivery) -> Arc<Self> {
+        Arc::new(TakeoverCoordinator {
+            store: resources.store.clone(),
+            lease: resources.lease.clone(),
+            registry: resources.registry.clone(),
+            closed: resources.closed_connections.clone(),
+            unrouted: delivery.unrouted.clone(),
+            peers: resources.peer_client.clone(),
+            unresponsive: Mutex::default(),
+        })
+    }
+
+    /// Claims the client id. Never returns [`ClaimError::Deferred`].
+    pub(super) async fn claim(
+        &self,
+        client_id: &ClientId,
+        details: &impl Fn() -> ClaimDetails,
+    ) -> Result<ClaimGranted, ClaimError> {
+        let first = details();
+        self.wait_for_local_disconnect(&first).await;
+        let mut result = self.store.claim_or_defer(first, self.exempt_owners()).await;
+        let since = Instant::now();
+        while let Err(ClaimError::Deferred(holder)) = result {
+            let waited = since.elapsed();
+            let must_wait = match holder {
+                _ if waited >= DEFERRAL_MAX => false,
+                Some(claim) => Box::pin(self.owner_needs_time(client_id, claim, waited >= BACKLOG_TIMEOUT)).await,
+                None => true,
+            };
+            if !must_wait {
+                return self.store.claim(details()).await;
+            }
+            sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
+            result = self.store.claim_or_defer(details(), self.exempt_owners()).await;
+        }
+        result
+    }
+
+    /// One node's releases and claims are applied in order, so the release only has to be queued.
+    async fn wait_for_local_disconnect(&self, claim: &ClaimDetails) {
+        let Some(previous) = self.registry.connection_of(&claim.client_id) else { return };
+        let Some(released) = previous.waiting_disconnect.get() else { return };
+        let may_take_over = !claim.bind_account || previous.account.username == claim.username;
+        if may_take_over && timeout(BACKLOG_TIMEOUT, released.cancelled()).await.is_err() {
+            previous.request_close(CloseReason::Takeover);
+            let _ = timeout(DEFERRAL_MAX - BACKLOG_TIMEOUT, released.cancelled()).await;
+        }
+    }
+
+    /// Spares the clients of a failed node the request and the second commit.
+    fn exempt_owners(&self) -> Vec<Owner> {
+        let Some(links) = self.peers.links.as_deref() else { return Vec::new() };
+        let mut unresponsive = self.unresponsive.lock();
+        unresponsive.retain(|owner, until| {
+            let now = Instant::now();
+            if *until <= now && !links.is_reachable(owner.node) && links.live_peers().contains(&owner.node) {
+                *until = now + EXEMPTION_PERIOD;
+            }
+            *until > now
+        });
+        unresponsive.keys().copied().collect()
+    }
+
+    async fn owner_needs_time(&self, client_id: &ClientId, claim: ReplacedClaim, discard_backlog: bool) -> bool {
+        let node = claim.owner.node;
+        if self.peers.links.as_deref().is_some_and(|links| links.is_reachable(node)) {
+            let request = PeerRequest::PrepareTakeover { client_id: client_id.clone(), claim, discard_backlog };
+            match self.peers.request_one(node, &request, REQUEST_TIMEOUT).await {
+                Some(PeerReply::Flushed) => return false,
+                Some(PeerReply::Unavailable) => return true,
+                _ => {}
+            }
+        }
+        self.unresponsive.lock().insert(claim.owner, Instant::now() + EXEMPTION_PERIOD);
+        false
+    }
+
+    /// Handles [`PeerRequest::PrepareTakeover`]. A client that has not left stays connected, because the new CONNECT
+    /// may still fail.
+    pub(crate) async fn prepare(&self, client_id: &ClientId, claim: ReplacedClaim, discard_backlog: bool) -> PeerReply {
+        if self.lease.serving() != Some(claim.owner.incarnation) {
+            return PeerReply::None;
+        }
+        let connection = self.registry.connection_of(client_id).filter(|present| present.epoch == claim.epoch);
+        if let Some(waits) = connection.as_ref().and_then(|connection| connection.lookup_waits.lock().take()) {
+            waits.cancel();
+        }
+        let is_leaving = match connection {
+            Some(connection) => {
+                let has_disconnect = connection.waiting_disconnect.get().is_some();
+                if has_disconnect && discard_backlog {
+                    connection.request_close(CloseReason::Takeover);
+                }
+                has_disconnect
+            }
+            None => self.may_be_releasing(client_id),
+        };
+        if is_leaving {
+            return PeerReply::Unavailable;
+        }
+        let Some(routed) = self.unrouted.pending(Some(client_id)) else { return PeerReply::Flushed };
+        timeout(ROUTING_TIMEOUT, routed).await.map_or(PeerReply::Unavailable, |()| PeerReply::Flushed)
+    }
+
+    /// A claim without a connection is being released, unless it belongs to a CONNECT in progress. After a DISCONNECT,
+    /// such a CONNECT may also be a later one that is queued behind the release.
+    fn may_be_releasing(&self, client_id: &ClientId) -> bool {
+        let (_, is_connecting) = self.registry.slot_status(client_id);
+        let last_end = self.closed.find(client_id).into_iter().next().and_then(|record| record.end);
+        !is_connecting || last_end.is_some_and(|end| end.reason == DisconnectReason::Normal.name())
+    }
+}

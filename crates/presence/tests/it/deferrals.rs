@@ -1,0 +1,51 @@
+//! Which claims are deferred, and what their retries return.
+
+use crate::world::{World, details, owner, release, will};
+use rollcall_presence::{Batch, ClaimDetails, Operation, Outcome, Refusal, ReplacedClaim};
+use rollcall_test_stored_bytes::hold_in;
+use rollcall_types::{DisconnectReason, Epoch, OperationNumber, Owner};
+
+fn held_on_node_1(has_will: bool) -> World {
+    let mut world = World::new(100);
+    let held = ClaimDetails { will: has_will.then(|| will("t", 0)), ..details("a") };
+    world.operate(owner(1, 1), Operation::SessionClaim(Box::new(held)));
+    world
+}
+
+fn claim(exempt: &[Owner]) -> Operation {
+    Operation::SessionClaim(Box::new(details("a"))).into_deferrable(exempt)
+}
+
+#[test]
+fn only_a_permitted_takeover_from_another_node_is_deferred() {
+    let outcome = |has_will, node, operation| held_on_node_1(has_will).operate(owner(node, 1), operation);
+    let deferred =
+        Outcome::Deferred { holder: Some(ReplacedClaim { owner: owner(1, 1), epoch: Epoch(1) }), revoked: None };
+    let with_history = Operation::DeferrableClaimWithHistory(Box::new(details("a")));
+    assert_eq!(outcome(true, 2, claim(&[])), deferred);
+    assert_eq!(outcome(true, 2, claim(&[owner(3, 1)])), deferred);
+    assert_eq!(outcome(false, 2, with_history.clone()), deferred);
+    for (has_will, node, exempt) in [(false, 2, None), (true, 1, None), (true, 2, Some(owner(1, 1)))] {
+        assert!(matches!(outcome(has_will, node, claim(exempt.as_slice())), Outcome::SessionClaimed { .. }));
+    }
+    let other = Box::new(ClaimDetails { username: "bob".to_owned(), bind_account: true, ..details("a") });
+    assert_eq!(outcome(true, 2, Operation::DeferrableClaim(other)), Outcome::Refused(Refusal::OtherAccount));
+    let stored = (vec![claim(&[]), with_history, claim(&[owner(3, 1)])], deferred);
+    hold_in(8, "deferrals", &[("three deferrable claims and a deferral", stored)]);
+}
+
+#[test]
+fn a_retry_distinguishes_a_deferred_claim_from_a_revoked_one() {
+    let retry = |world: &mut World, number| {
+        let batch = Batch { owner: owner(2, 1), first: OperationNumber(number), operations: vec![claim(&[])] };
+        world.apply(world.command(vec![batch], Vec::new())).remove(0).remove(0)
+    };
+    let mut world = held_on_node_1(true);
+    world.operate(owner(2, 1), claim(&[]));
+    world.operate(owner(1, 1), release("a", 1, DisconnectReason::Normal));
+    assert_eq!(retry(&mut world, 1), Outcome::Deferred { holder: None, revoked: None });
+    let granted = world.operate(owner(2, 1), claim(&[]));
+    assert_eq!(retry(&mut world, 2), granted);
+    world.operate(owner(3, 1), claim(&[]));
+    assert_eq!(retry(&mut world, 2), Outcome::Deferred { holder: None, revoked: Some(Epoch(2)) });
+}
