@@ -26,7 +26,14 @@ impl StreamReceiver {
         StreamReceiver { delivery, routes, received: counter!(MESSAGES_RECEIVED) }
     }
 
-    fn deliver(&self, from: NodeId, message: &[u8], waited: Duration, part: &NodeDelivery) -> ItemOutcome {
+    fn deliver(
+        &self,
+        from: NodeId,
+        message: &[u8],
+        waited: Duration,
+        age: Duration,
+        part: &NodeDelivery,
+    ) -> ItemOutcome {
         let mut message: Message = match payload::decode(message) {
             Ok(message) => message,
             Err(error) => return drop_undecodable(from, &error),
@@ -34,7 +41,7 @@ impl StreamReceiver {
         reduce_expiry(&mut message.properties, waited);
         self.received.increment(1);
         let LocalDeliveryOutcome { unserved, ack_delay, rejected, unmatched } =
-            self.delivery.deliver_forwarded(Arc::new(message), part, waited);
+            self.delivery.deliver_forwarded(Arc::new(message), part, age);
         // If delivery failed, report the failure instead of a backpressure delay. Redirecting the message to another
         // node already slows the publisher.
         match ack_delay {
@@ -53,6 +60,7 @@ impl StreamReceiver {
         partial: PartialMessage,
         common: NodeDelivery,
         waited: Duration,
+        age: Duration,
     ) -> ItemOutcome {
         let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
         let part = NodeDelivery {
@@ -63,12 +71,12 @@ impl StreamReceiver {
             id: partial.id,
             ..common
         };
-        self.deliver(from, &partial.message, waited, &part)
+        self.deliver(from, &partial.message, waited, age, &part)
     }
 }
 
 impl StreamItemHandler for StreamReceiver {
-    fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration) -> ItemOutcome {
+    fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration, in_flight: Duration) -> ItemOutcome {
         if item.is_empty() {
             return ItemOutcome::Accepted;
         }
@@ -79,8 +87,8 @@ impl StreamItemHandler for StreamReceiver {
         let publisher = str::from_utf8(&publisher).ok().and_then(|id| ClientId::new(id).ok());
         let common = NodeDelivery { publisher, is_tentative: tentative, ..NodeDelivery::plain() };
         match item {
-            Some(Item::Message(message)) => self.deliver(from, &message, waited, &common),
-            Some(Item::Partial(partial)) => self.deliver_partial(from, partial, common, waited),
+            Some(Item::Message(message)) => self.deliver(from, &message, waited, waited + in_flight, &common),
+            Some(Item::Partial(partial)) => self.deliver_partial(from, partial, common, waited, waited + in_flight),
             Some(Item::RouteChange(change)) => self.routes.apply_change(from, change),
             Some(Item::Routes(part)) => self.routes.apply_snapshot_part(from, part),
             Some(Item::RoutesDigest(digest)) => self.routes.check_digest(from, digest),
@@ -89,7 +97,7 @@ impl StreamItemHandler for StreamReceiver {
     }
 }
 
-/// Reduces a message's expiry by the time it took to reach this node (MQTT-3.3.2-6). Rounds down to whole seconds,
+/// Reduces a message's expiry by the time it waited on the sending node (MQTT-3.3.2-6). Rounds down to whole seconds,
 /// so that no message expires early.
 fn reduce_expiry(properties: &mut MessageProperties, waited: Duration) {
     if let Some(expiry_s) = &mut properties.expiry_s {

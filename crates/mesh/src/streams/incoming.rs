@@ -16,11 +16,12 @@ use tokio::time::Instant;
 /// Handles the items that peers send on their streams.
 pub trait StreamItemHandler: Send + Sync + 'static {
     /// Handles one item from a peer's stream. Must not block. The items of one peer are handled sequentially. `waited`
-    /// is a lower bound of the time that the item spent in the sender's queue and in flight.
+    /// is the time that the item spent in the sender's queue. `in_flight` is a lower bound of the time since then, unless
+    /// the sender's clock has just been paused.
     ///
     /// If the handler requests a restart of the stream, the item is not consumed. The sender first sends the items that
     /// initialize a new stream, then this item again.
-    fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration) -> ItemOutcome;
+    fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration, in_flight: Duration) -> ItemOutcome;
 }
 
 /// The result of handling a stream item.
@@ -117,7 +118,7 @@ impl IncomingStreams {
             if number < place.next {
                 continue;
             }
-            match self.handler.handle_item(from, item, waited + in_flight) {
+            match self.handler.handle_item(from, item, waited, in_flight) {
                 ItemOutcome::Accepted => place.next += 1,
                 ItemOutcome::Throttled(wait) => {
                     let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
@@ -153,7 +154,7 @@ mod tests {
     struct Notes(Mutex<Vec<Bytes>>);
 
     impl StreamItemHandler for Notes {
-        fn handle_item(&self, _from: NodeId, item: Bytes, waited: Duration) -> ItemOutcome {
+        fn handle_item(&self, _from: NodeId, item: Bytes, waited: Duration, _in_flight: Duration) -> ItemOutcome {
             if item == "waited" {
                 self.0.lock().push(format!("{waited:?}").into());
                 return ItemOutcome::Accepted;

@@ -30,7 +30,7 @@ struct Notes {
 }
 
 impl StreamItemHandler for Notes {
-    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration) -> ItemOutcome {
+    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration, _in_flight: Duration) -> ItemOutcome {
         if item == "opening" {
             *self.lacks.lock() = false;
             *self.openings.lock() += 1;

@@ -126,7 +126,7 @@ fn the_fuzz_check_detects_a_round_trip_mismatch() {
 struct Notes(Mutex<Vec<u8>>);
 
 impl StreamItemHandler for Notes {
-    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration) -> ItemOutcome {
+    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration, _in_flight: Duration) -> ItemOutcome {
         let Some(number) = item.first().copied() else { return ItemOutcome::Restart };
         self.0.lock().unwrap().push(number);
         ItemOutcome::Accepted

@@ -35,7 +35,7 @@ pub(crate) struct Notes {
 }
 
 impl StreamItemHandler for Notes {
-    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration) -> ItemOutcome {
+    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration, _in_flight: Duration) -> ItemOutcome {
         let answer = said(&item);
         let asks = self.slow.lock().unwrap().get(&item).copied();
         self.taken.lock().unwrap().push(item);
