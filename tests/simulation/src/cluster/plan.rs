@@ -95,6 +95,9 @@ pub struct Plan {
     pub inboxes: bool,
     /// In a fleet, the probability that a process starts without filtered feeds, and likewise without pattern routes.
     pub switched_off_percent: u64,
+    /// In a fleet, a burst addresses several devices, and one more backend receives all commands. That reveals a
+    /// message that overtakes a lookup, but hides a wrong lookup for a device on the backend's node.
+    pub monitors_commands: bool,
 }
 
 /// Two clocks may differ by ten in a thousand; each is within half of that of ideal time.
@@ -149,6 +152,7 @@ impl Plan {
             changed_lease_ms: chance.per_mille(400).then(|| chance.one_of(&[1000, 2500, 4000, 6000])),
             inboxes: seed % 3 == 2,
             switched_off_percent: 0,
+            monitors_commands: false,
         }
     }
 

@@ -178,11 +178,12 @@ impl Actor {
     }
 
     fn publish_burst(&self, client: &Client, context: &mut Context) {
-        // Devices with low numbers receive more, so that some locations are cached and others are looked up.
-        let device = context.chance.below(DEVICES).min(context.chance.below(DEVICES));
-        let (topic, qos) = (format!("devices/d{device}/commands"), context.chance.one_of(&ANY_QOS));
+        let (mut topic, qos) = (command_topic(context), context.chance.one_of(&ANY_QOS));
         for _ in 0..context.chance.between(1, BURST_MAX) {
             self.publish(client, &topic, qos, context);
+            if context.plan.monitors_commands {
+                topic = command_topic(context);
+            }
         }
     }
 
@@ -233,4 +234,10 @@ impl Actor {
     fn note(&self, context: &mut Context, line: &str) {
         context.note(&format!("{} {line}", self.role.client_id));
     }
+}
+
+/// Devices with low numbers receive more, so that some locations are cached and others are looked up.
+fn command_topic(context: &mut Context) -> String {
+    let device = context.chance.below(DEVICES).min(context.chance.below(DEVICES));
+    format!("devices/d{device}/commands")
 }

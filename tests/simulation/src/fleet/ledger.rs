@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const ARRIVES: &str = "message_after_suback_arrives";
 /// Stands for the topics of connect and disconnect events, which share one order.
 const EVENT_TOPIC: &str = "$events/client";
+/// Matches the commands for all devices, which also share one order.
+pub(super) const ALL_COMMANDS: &str = "devices/+/commands";
 
 /// Messages with the same origin, topic and QoS are delivered in order.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -194,7 +196,8 @@ impl Ledger {
 
 impl Published {
     fn sequence(&self) -> (Origin, String, QoS) {
-        (self.origin.clone(), self.topic.clone(), self.qos)
+        let topic = if matches_filter(ALL_COMMANDS, &self.topic) { ALL_COMMANDS } else { self.topic.as_str() };
+        (self.origin.clone(), topic.to_owned(), self.qos)
     }
 
     fn is_acknowledged(&self) -> bool {

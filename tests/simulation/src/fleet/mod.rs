@@ -20,7 +20,7 @@ use crate::{
     world::{World, chance::Chance, journal::Journal, node::Boot},
 };
 use actor::{Actor, Role, Sessions};
-use ledger::Ledger;
+use ledger::{ALL_COMMANDS, Ledger};
 use parking_lot::Mutex;
 use rollcall_broker::BrokerConfig;
 use rollcall_contracts::mutants::{Mutant, SIMULATED};
@@ -182,7 +182,8 @@ impl Fleet {
                 stay_ms_max,
             }));
         }
-        for (number, filter) in BACKEND_FILTERS.into_iter().enumerate() {
+        let monitor = self.context.plan.monitors_commands.then_some(ALL_COMMANDS);
+        for (number, filter) in BACKEND_FILTERS.into_iter().chain(monitor).enumerate() {
             self.actors.push(Actor::new(Role {
                 client_id: format!("backend{number}"),
                 filter: filter.to_owned(),

@@ -8,22 +8,32 @@ const SEEDS_MAX: u64 = 40;
 const ARRIVES: &str = "message_after_suback_arrives";
 const WILL_ORDER: &str = "will_precedes_next_connection";
 
+fn with_cuts(seed: u64) -> Plan {
+    let (faults, weather) = (vec![Fault::CutNode], Weather::FAIR);
+    Plan { nodes: 5, partitions: 1, lease_ms: 1000, faults, weather, ..Plan::for_fleet(seed) }
+}
+
 fn assert_caught(mutant: Mutant, invariant: &str) {
-    let is_caught = (0..SEEDS_MAX).any(|seed| {
-        let (faults, weather) = (vec![Fault::CutNode], Weather::FAIR);
-        let outcome = run_fleet(
-            Plan { nodes: 5, partitions: 1, lease_ms: 1000, faults, weather, ..Plan::for_fleet(seed) },
-            Some(mutant),
-        );
+    assert_caught_in(with_cuts, mutant, invariant);
+}
+
+fn assert_caught_in(plan: impl Fn(u64) -> Plan, mutant: Mutant, invariant: &str) {
+    let caught = (0..SEEDS_MAX).find(|seed| {
+        let outcome = run_fleet(plan(*seed), Some(mutant));
         println!("{mutant:?}: {}", outcome.verdict());
         outcome.failure.is_some_and(|(violated, _)| violated == invariant)
     });
-    assert!(is_caught, "{mutant:?} does not violate {invariant} in {SEEDS_MAX} seeds");
+    let Some(seed) = caught else { panic!("{mutant:?} does not violate {invariant} in {SEEDS_MAX} seeds") };
+    let control = run_fleet(plan(seed), None);
+    assert!(control.failure.is_none(), "without a mutant: {}", control.report());
 }
 
 #[test]
 fn an_acknowledgement_before_the_peer_has_the_message_is_caught() {
-    assert_caught(Mutant::AcknowledgedBeforePeerReceipt, ARRIVES);
+    // Streams retransmit after a cut. A message is lost only if its sender dies before it has retransmitted.
+    let weather = Weather { lost_per_mille: 50, ..Weather::FAIR };
+    let plan = |seed| Plan { faults: vec![Fault::Crash], weather, lease_ms: 3000, ..with_cuts(seed) };
+    assert_caught_in(plan, Mutant::AcknowledgedBeforePeerReceipt, ARRIVES);
 }
 
 #[test]
@@ -43,7 +53,8 @@ fn a_message_that_overtakes_a_will_is_caught() {
 
 #[test]
 fn a_message_that_overtakes_an_earlier_one_is_caught() {
-    assert_caught(Mutant::WaitingMessagesOvertaken, "messages_keep_their_order");
+    let plan = |seed| Plan { monitors_commands: true, ..with_cuts(seed) };
+    assert_caught_in(plan, Mutant::WaitingMessagesOvertaken, "messages_keep_their_order");
 }
 
 #[test]
