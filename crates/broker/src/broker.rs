@@ -191,6 +191,7 @@ impl Broker {
             &retained,
             &inbox_reader,
             &handover,
+            &wills.catch_up,
         );
         let connector = Connector::new(
             &resources,

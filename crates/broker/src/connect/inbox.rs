@@ -21,12 +21,13 @@ use crate::{
     session_events::SessionEvents,
     sessions::{SessionRequest, Sessions},
     subscriptions::Subscriptions,
+    wills::catch_up::FeedCatchUp,
 };
 use futures_util::future::OptionFuture;
 use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, PresenceStore, RetainedPosition, mutants::Mutant};
 use rollcall_inbox::{Attach, AttachResult, Operation, Outcome, RetainedOffset, Subscription, UNREPORTED_MAX};
 use rollcall_session::{CloseReason, ConnectRefusal, InboxStart};
-use rollcall_types::{Epoch, Incarnation};
+use rollcall_types::{Epoch, IdPattern, Incarnation};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -40,6 +41,8 @@ pub(crate) const IMPORTED_SESSION_EPOCH: Epoch = Epoch(0);
 /// Timeout for notifying the other nodes that the session's QoS 0 messages must now go to this node. An unresponsive
 /// node delays a CONNECT by at most this long.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a lagging feed delays the CONNECT of a session that adds a route.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An inbox that was attached for a CONNECT. Dropping it detaches the inbox unless a connection holds the session.
 pub(crate) struct AttachedInbox {
@@ -47,6 +50,7 @@ pub(crate) struct AttachedInbox {
     pub(crate) session: Arc<ClientSession>,
     pub(crate) resumed: bool,
     is_subscribed: bool,
+    has_filter_without_pattern: bool,
     /// Subscriptions whose retained messages were not all delivered to an earlier connection.
     pending_retained: Vec<Subscription>,
 }
@@ -78,6 +82,7 @@ pub(crate) struct InboxAttacher {
     inbox_reader: Arc<InboxReader>,
     handover: Arc<Handover>,
     exporter: Arc<Exporter>,
+    feed_catch_up: Arc<FeedCatchUp>,
 }
 
 impl InboxAttacher {
@@ -91,6 +96,7 @@ impl InboxAttacher {
         retained: &Arc<Retained>,
         inbox_reader: &Arc<InboxReader>,
         handover: &Arc<Handover>,
+        feed_catch_up: &Arc<FeedCatchUp>,
     ) -> Arc<Self> {
         Arc::new(InboxAttacher {
             config: resources.config.clone(),
@@ -108,6 +114,7 @@ impl InboxAttacher {
             inbox_reader: inbox_reader.clone(),
             handover: handover.clone(),
             exporter: resources.exporter.clone(),
+            feed_catch_up: feed_catch_up.clone(),
         })
     }
 
@@ -175,6 +182,11 @@ impl InboxAttacher {
         if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce_session(&open.session)).flatten() {
             let _ = timeout(ANNOUNCE_TIMEOUT, known).await;
         }
+        // The session has no connection yet, so it drops the old wills that this node reads now.
+        let catch_up = &self.feed_catch_up;
+        if open.has_filter_without_pattern && !catch_up.covers_all_routes() && catch_up.is_needed() {
+            catch_up.clone().run(CATCH_UP_TIMEOUT).await;
+        }
         // Read the queued messages now, so that they follow the CONNACK immediately.
         match has_messages {
             true => drop(self.inbox_reader.read_pages(readers, vec![open.session.clone()]).await),
@@ -219,6 +231,8 @@ impl InboxAttacher {
             session.place_barrier_at(next);
         }
         let is_subscribed = !subscriptions.is_empty();
+        let has_filter_without_pattern =
+            subscriptions.iter().any(|one| IdPattern::of(request.client_id.as_str(), &one.filter).is_none());
         if is_subscribed {
             let all = subscriptions.iter().map(Into::into).collect();
             self.subscriptions.import(&session, all, |one| suspended.contains(&one.filter));
@@ -233,6 +247,7 @@ impl InboxAttacher {
             session,
             resumed,
             is_subscribed,
+            has_filter_without_pattern,
             pending_retained: subscriptions,
         }
     }

@@ -58,7 +58,7 @@ impl FeedCatchUp {
             && !Mutant::SubscribesBehindFeed.is_on()
     }
 
-    /// Returns false if a resumed session has added a route since the last round. Its CONNECT waits for no feed.
+    /// Returns false if a resumed session has added a route since the last round.
     pub(crate) fn covers_all_routes(&self) -> bool {
         self.covered_imports.load(Ordering::SeqCst) == self.subscriptions.route_imports()
     }

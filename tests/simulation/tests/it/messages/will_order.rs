@@ -35,7 +35,7 @@ fn delay_will_without_route(c: &mut Cluster, device: Connect) -> Rule {
     rule
 }
 
-/// Leaves an offline session that adds its route without waiting for the feed when it resumes.
+/// Leaves an offline session that adds its route when it resumes, even if the feed does not catch up.
 fn store_subscription(c: &mut Cluster) {
     let client = c.connect(2, Connect::persistent("resumer"));
     c.subscribe(&client, ALL_STATUSES, QoS::AtMostOnce);
@@ -215,6 +215,21 @@ fn a_subscribe_reads_old_wills_although_a_resumed_session_has_added_its_route() 
         c.run(300);
         c.release(rule);
         c.expect_payloads(&watcher, &["online"])
+    });
+}
+
+#[test]
+fn a_session_that_resumes_on_a_lagging_node_receives_no_replaced_will() {
+    catches(Mutant::SubscribesBehindFeed, Setup::default(), |c: &mut Cluster| {
+        store_subscription(c);
+        let rule = replace_delayed_will(c);
+        let resumer = c.begin_connect(4, Connect::persistent("resumer"));
+        c.run(300);
+        c.release(rule);
+        c.until("CONNACK", |_| resumer.has_connack());
+        let other = c.connect(5, Connect::clean("other"));
+        c.publish(&other, STATUS, "later", QOS);
+        c.expect_payloads(&resumer, &["later"])
     });
 }
 
