@@ -372,10 +372,9 @@ impl PeerPublisher for Forwarder {
         let mut sent = Vec::with_capacity(peers.len());
         let mut without_room = Vec::new();
         for (place, (peer, part)) in peers.iter().enumerate() {
-            let item = items.item_for(part);
-            let queued = self.streams.try_send(*peer, item.clone());
+            let queued = self.streams.try_send(*peer, items.item_for(part));
             if matches!(queued, Err(EnqueueError::Full)) {
-                without_room.push((place, *peer, item));
+                without_room.push((place, *peer, items.item_for(part)));
             }
             sent.push(queued.ok());
         }

@@ -6,33 +6,33 @@ use rollcall_contracts::NodeDelivery;
 use rollcall_proto::{NotServed, PartialMessage, StreamItem, stream_item::Item};
 use rollcall_raft::payload;
 use rollcall_types::{ClientId, Message};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The typical size of an encoded message without its topic and payload.
 const MESSAGE_OVERHEAD_BYTES: usize = 24;
+/// Up to this size, a copy for each peer costs less than a shared buffer.
+const COPIED_BYTES_MAX: usize = 512;
+/// The protobuf keys of [`StreamItem`]: the field's number, then its wire type.
+const MESSAGE_KEY: u8 = (1 << 3) | 2;
+const PUBLISHER_KEY: u8 = (6 << 3) | 2;
+const TENTATIVE_KEY: u8 = 7 << 3;
 
 /// A message that is encoded once for several peers.
 pub(crate) struct EncodedMessage {
-    message: Bytes,
-    publisher: Bytes,
+    message: Vec<u8>,
+    publisher: Option<ClientId>,
     tentative: bool,
-    /// The message, already encoded for the common case of a peer that has only non-shared subscribers.
-    plain_item: Bytes,
+    /// The [`Self::plain_item`] of a large message.
+    shared_item: OnceLock<Bytes>,
 }
 
 impl EncodedMessage {
     /// `common` has the fields that are equal for all peers. Returns `None` if the message cannot be encoded.
     pub(crate) fn encode(message: &Message, common: &NodeDelivery) -> Option<Self> {
-        let (publisher, tentative) = (common.publisher.as_ref(), common.is_tentative);
+        let (publisher, tentative) = (common.publisher.clone(), common.is_tentative);
         let room = message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES;
         match payload::encode_with_capacity(message, room) {
-            Ok(bytes) => {
-                let message = Bytes::from(bytes);
-                let publisher = Bytes::copy_from_slice(publisher.map_or("", ClientId::as_str).as_bytes());
-                let plain = StreamItem { item: Some(Item::Message(message.clone())), publisher, tentative };
-                let plain_item = Bytes::from(plain.encode_to_vec());
-                Some(EncodedMessage { message, publisher: plain.publisher, tentative, plain_item })
-            }
+            Ok(bytes) => Some(EncodedMessage { message: bytes, publisher, tentative, shared_item: OnceLock::new() }),
             Err(error) => {
                 tracing::error!(%error, "failed to encode a message for forwarding");
                 None
@@ -45,11 +45,14 @@ impl EncodedMessage {
         if matches!(part, NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, .. })
             && part.groups.is_empty()
         {
-            return self.plain_item.clone();
+            return match self.message.len() <= COPIED_BYTES_MAX {
+                true => self.plain_item(),
+                false => self.shared_item.get_or_init(|| self.plain_item()).clone(),
+            };
         }
         let texts = |texts: &[Arc<str>]| texts.iter().map(|text| text.as_ref().to_owned()).collect();
         let partial = PartialMessage {
-            message: self.message.clone(),
+            message: Bytes::copy_from_slice(&self.message),
             plain: part.plain,
             groups: texts(&part.groups),
             other_groups: part.except.is_some(),
@@ -57,8 +60,30 @@ impl EncodedMessage {
             client_hash: part.client_hash,
             id: part.id,
         };
-        let (publisher, tentative) = (self.publisher.clone(), self.tentative);
+        let (publisher, tentative) = (Bytes::copy_from_slice(self.publisher()), self.tentative);
         Bytes::from(StreamItem { item: Some(Item::Partial(partial)), publisher, tentative }.encode_to_vec())
+    }
+
+    /// Encodes the item for a peer that has only non-shared subscribers. A [`StreamItem`] would allocate each field first.
+    fn plain_item(&self) -> Bytes {
+        let fields = [(MESSAGE_KEY, self.message.as_slice()), (PUBLISHER_KEY, self.publisher())];
+        let fields = fields.iter().filter(|(_, value)| !value.is_empty());
+        let flag: &[u8] = if self.tentative { &[TENTATIVE_KEY, 1] } else { &[] };
+        let sizes = fields.clone().map(|(_, value)| 1 + prost::length_delimiter_len(value.len()) + value.len());
+        // Spare capacity would cost `Bytes` another allocation.
+        let mut item = Vec::with_capacity(sizes.sum::<usize>() + flag.len());
+        for (key, value) in fields {
+            item.push(*key);
+            // Writing to a vector cannot fail.
+            let _ = prost::encode_length_delimiter(value.len(), &mut item);
+            item.extend_from_slice(value);
+        }
+        item.extend_from_slice(flag);
+        Bytes::from(item)
+    }
+
+    fn publisher(&self) -> &[u8] {
+        self.publisher.as_ref().map_or("", ClientId::as_str).as_bytes()
     }
 }
 
@@ -109,6 +134,17 @@ mod tests {
 
     fn part(groups: &[&str]) -> NodeDelivery {
         NodeDelivery { groups: groups.iter().map(|group| Arc::from(*group)).collect(), ..NodeDelivery::none() }
+    }
+
+    #[test]
+    fn a_plain_item_has_the_generated_encoding() {
+        for (size, id, tentative) in [(1, "", false), (128, "d", true), (20_000, "d", false)] {
+            let (message, publisher) = (vec![7; size], ClientId::new(id).ok());
+            let item = Some(Item::Message(message.clone().into()));
+            let expected = StreamItem { item, publisher: id.into(), tentative }.encode_to_vec();
+            let encoded = EncodedMessage { message, publisher, tentative, shared_item: OnceLock::new() };
+            assert_eq!(encoded.item_for(&NodeDelivery::plain()), expected);
+        }
     }
 
     #[test]
