@@ -1,11 +1,12 @@
 //! Reports that a message has no subscriber. After a pattern route, only its destinations know that.
 
 use crate::{
-    connection::activity::UndeliveredCause,
+    connection::{Connection, activity::UndeliveredCause},
     delivery::outcome::{PublishOutcomeFuture, PublishProgress, UNMATCHED},
     permissions::target_client,
     publish::origin::Origin,
 };
+use futures_util::FutureExt as _;
 use rollcall_contracts::PendingAcks;
 use rollcall_session::PublishOutcome;
 use rollcall_types::{Message, QoS};
@@ -37,25 +38,36 @@ pub(super) fn record_match_later<O: Origin>(
     message: &Arc<Message>,
     progress: PublishProgress,
 ) -> PublishProgress {
-    let (from, message) = (from.clone(), message.clone());
+    let Some(connection) = from.connection().cloned() else { return progress };
+    let (message, is_exported) = (message.clone(), is_exported(from));
+    let record = move |outcome: PublishOutcome| {
+        let PublishOutcome::Accepted { matched } = outcome else { return Err(outcome) };
+        record_on(&connection, &message, matched || is_exported);
+        matched.then_some(()).ok_or(UNMATCHED)
+    };
     progress.after_dispatch(move |progress| {
-        let deliveries = Box::pin(async move {
-            match progress.outcome().await {
-                PublishOutcome::Accepted { matched } => {
-                    record_match(&from, &message, matched);
-                    matched.then_some(()).ok_or(UNMATCHED)
-                }
-                failure => Err(failure),
-            }
-        });
+        // Most messages to a device take the first arm, whose future is much smaller.
+        let deliveries = match progress {
+            PublishProgress::Pending(later) => later.map(record).boxed(),
+            other => other.outcome().map(record).boxed(),
+        };
         PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
     })
 }
 
 /// Remembers a message that matched no subscription, unless it is retained, addressed to a client or sent to a sink.
 pub(super) fn record_match<O: Origin>(from: &O, message: &Message, matched: bool) {
-    let Some(connection) = from.connection() else { return };
-    if matched || from.exports().is_some_and(|planned| planned.is_required()) {
+    if let Some(connection) = from.connection() {
+        record_on(connection, message, matched || is_exported(from));
+    }
+}
+
+fn is_exported(from: &impl Origin) -> bool {
+    from.exports().is_some_and(|planned| planned.is_required())
+}
+
+fn record_on(connection: &Connection, message: &Message, matched: bool) {
+    if matched {
         connection.record_matched(&message.topic);
     } else if !message.retain && target_client(&message.topic).is_none() {
         connection.record_undelivered(UndeliveredCause::NoSubscriber, &message.topic);
