@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 /// How long the end of a connection waits for its messages to be routed. It is shorter than the grace period of
 /// the reconciliation.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long a session stays attached to its inbox for those messages.
+const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// A granted claim that no connection holds yet. Dropping it releases the claim.
 pub(crate) struct UnattachedClaim<'a> {
@@ -37,9 +39,7 @@ impl Connector {
     /// newer one replaced it, ends or stores the session, and then releases the claim unless it has already ended.
     fn finish_connection(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> Option<RecordFuture> {
         connection.signals.mark_closed();
-        if let Some(waits) = connection.lookup_waits.lock().as_ref().filter(|_| !Mutant::ReleaseBeforeRouting.is_on()) {
-            waits.cancel();
-        }
+        cancel_lookup_waits(connection);
         self.expiries.untrack(connection);
         self.registry.unregister(connection);
         let end = Some(ConnectionEnd { at_ms: unix_ms(), reason: reason.name().to_owned() });
@@ -97,6 +97,12 @@ impl Connector {
     }
 }
 
+fn cancel_lookup_waits(connection: &Connection) {
+    if let Some(waits) = connection.lookup_waits.lock().as_ref().filter(|_| !Mutant::ReleaseBeforeRouting.is_on()) {
+        waits.cancel();
+    }
+}
+
 impl<'a> UnattachedClaim<'a> {
     pub(crate) fn new(store: &'a dyn PresenceStore, client_id: ClientId, epoch: Epoch) -> Self {
         UnattachedClaim { store, client_id, epoch, is_attached: false }
@@ -147,6 +153,18 @@ impl HeldClaim {
     /// Records that the client's DISCONNECT was read but waits behind other packets. A takeover then waits for it.
     pub fn record_waiting_disconnect(&self) {
         self.connection.waiting_disconnect.get_or_init(CancellationToken::new);
+    }
+
+    /// Routes the messages that wait for lookups. Call it before the release, because a persistent session's QoS 2
+    /// message needs the inbox to record its packet identifier.
+    pub async fn route_waiting_messages(&self, reason: DisconnectReason) {
+        let routed = self.connector.unrouted.pending(Some(&self.connection.client_id));
+        let Some(routed) = routed.filter(|_| self.connection.session.has_inbox()) else { return };
+        if reason.is_client_initiated() {
+            self.record_waiting_disconnect();
+        }
+        cancel_lookup_waits(&self.connection);
+        let _ = Box::pin(timeout(DETACH_DELAY_MAX, routed)).await;
     }
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.

@@ -74,6 +74,7 @@ impl Engine {
             }
         }
         if let Some(held) = self.claim.take() {
+            held.route_waiting_messages(ending.reason).await;
             held.release(ending.reason);
         }
         match self.outbound.connection().cloned() {
@@ -109,8 +110,13 @@ impl Engine {
     /// the socket first.
     async fn release_before_close(&mut self, held: HeldClaim, reason: DisconnectReason) {
         self.closing.ignore_earlier();
-        let has_lease = held.connection().has_lease();
-        if let Some(released) = held.release_before_close(reason).filter(|_| has_lease) {
+        let may_wait = held.connection().has_lease()
+            && tokio::select! {
+                biased;
+                () = held.route_waiting_messages(reason) => true,
+                () = self.closing.wait() => false,
+            };
+        if let Some(released) = held.release_before_close(reason).filter(|_| may_wait) {
             tokio::select! {
                 biased;
                 () = self.closing.wait() => {}

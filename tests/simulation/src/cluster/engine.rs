@@ -313,9 +313,15 @@ async fn unsubscribe(
 async fn release(claim: HeldClaim, socket: Socket, reason: DisconnectReason, closing: &mut ClosingSignal) {
     if !reason.is_client_initiated() {
         drop(socket);
+        claim.route_waiting_messages(reason).await;
         return claim.release(reason);
     }
     closing.ignore_earlier();
+    tokio::select! {
+        biased;
+        () = claim.route_waiting_messages(reason) => {}
+        () = closing.wait() => return claim.release(reason),
+    }
     let Some(released) = claim.release_before_close(reason) else { return };
     tokio::select! {
         biased;

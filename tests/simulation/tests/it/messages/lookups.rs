@@ -206,3 +206,21 @@ fn mqtt_and_http_publishers_learn_whether_the_client_is_there() {
         ensure(c.matched(misdirected) == 0, "a node without the client received its messages")
     });
 }
+
+#[test]
+fn a_persistent_publisher_that_leaves_during_a_lookup_loses_no_qos_2_message() {
+    catches(Mutant::ReleaseBeforeRouting, Setup::default(), |c: &mut Cluster| {
+        let (_backend, device) = (start_fleet(c), device_on(c, 4));
+        let [orderly, lost] = ["orderly", "lost"].map(|id| c.connect(PUBLISHER_NODE, Connect::persistent(id)));
+        let rule = c.hold(lookups().replies());
+        for publisher in [&orderly, &lost] {
+            publisher.publish(TOPIC, "sent", QoS::ExactlyOnce);
+        }
+        c.run(20);
+        orderly.disconnect();
+        lost.abort();
+        c.run(400);
+        c.release(rule);
+        c.expect_payloads(&device, &["sent", "sent"])
+    });
+}
