@@ -31,8 +31,15 @@ fn assert_caught_in(plan: impl Fn(u64) -> Plan, mutant: Mutant, invariant: &str)
 #[test]
 fn an_acknowledgement_before_the_peer_has_the_message_is_caught() {
     // Streams retransmit after a cut. A message is lost only if its sender dies before it has retransmitted.
-    let weather = Weather { lost_per_mille: 50, ..Weather::FAIR };
-    let plan = |seed| Plan { faults: vec![Fault::Crash], weather, lease_ms: 3000, ..with_cuts(seed) };
+    let weather = Weather { lost_per_mille: 30, ..Weather::FAIR };
+    let plan = |seed| Plan {
+        faults: vec![Fault::Crash],
+        weather,
+        lease_ms: 3000,
+        stay_ms_max: 30_000,
+        fault_every_ms_max: 3000,
+        ..with_cuts(seed)
+    };
     assert_caught_in(plan, Mutant::AcknowledgedBeforePeerReceipt, ARRIVES);
 }
 
