@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use std::{collections::BTreeSet, fmt::Write as _, fs, net::SocketAddr, path::Path, process::Command, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// Hashes are upgraded in the background, at a low priority.
+const HASH_UPGRADES_TIMEOUT: Duration = Duration::from_secs(180);
 const DEVICES: usize = 1000;
 /// The users that try everything. The empty name is the anonymous client.
 const CLIENTS: [&str; 9] = ["", "device0", "device500", "device999", "backend", "J\u{f6}rg M", "0", "+", "star"];
@@ -225,6 +227,7 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     let report = rejected_alike_in_a_dry_run(&cluster, &["certificates", &path("certificates.csv")]);
     assert!(report["findings"].to_string().contains("register the authority first"), "{report}");
 
+    wait_for_hash_upgrades(&cluster, &config);
     fs::write(path("conf.d/bridge.conf"), "connection bad\naddress hq:port\ntopic a in\n").unwrap();
     let passwords = fs::read_to_string(path("passwords")).unwrap();
     fs::write(path("passwords"), passwords.replacen(':', " ", 1)).unwrap();
@@ -235,6 +238,16 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     assert_eq!(report["totals"]["sinks"], json!({"deleted": 1}));
     assert!(Connection::connect(new, &login("device0")).is_err());
     connect(new, "device1").ping().unwrap();
+}
+
+/// A login replaces the imported hash, which changes the user's result in a later import. Upgrades run in login order.
+fn wait_for_hash_upgrades(cluster: &Cluster, config: &str) {
+    connect(cluster.nodes[0].addresses.mqtt, "device777").ping().unwrap();
+    deadline::until("the last login's hash is upgraded", HASH_UPGRADES_TIMEOUT, || {
+        let report = import(cluster, &["mosquitto", "--config", config, "--dry-run"]);
+        let is_upgraded = report["findings"].to_string().contains("device777 exists");
+        is_upgraded.then_some(()).ok_or_else(|| report["totals"].to_string())
+    });
 }
 
 /// Runs an import of which the cluster rejects a part, first as a dry run. Returns the report of the real run.
