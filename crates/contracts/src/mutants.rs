@@ -51,6 +51,8 @@ pub enum Mutant {
     WillFlushedOnAllNodes,
     /// A message is sent at once to a node that subscribed after its publisher's CONNECT.
     LaterRecipientsNotFlushed,
+    /// A QoS 0 will counts as delivered although a message from the subscriber's inbox can still overtake it.
+    HeldWillCountsAsDelivered,
     /// A node adds a route before it has read the wills that are already due.
     SubscribesBehindFeed,
     /// A forwarded message is delivered to a session that resumed after it was sent.

@@ -52,6 +52,10 @@ impl HeldBackQueue {
         self.queue.usage(of_all)
     }
 
+    pub(crate) fn since(&self) -> Instant {
+        self.since
+    }
+
     /// Returns how long live messages have been delayed.
     pub(crate) fn elapsed(&self) -> Duration {
         self.since.elapsed()

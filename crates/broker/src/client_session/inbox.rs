@@ -9,6 +9,7 @@ use rollcall_inbox::{InboxReadRequest, Operation, Reader};
 use rollcall_session::{Delivery, InboxProgressReport, InboxStart, QueueLimits, ReportDue, Session};
 use rollcall_types::{ClientId, split_shared};
 use std::sync::{Arc, atomic::Ordering};
+use tokio::time::Instant;
 
 const READ_MESSAGES_MAX: u32 = 256;
 const READ_BYTES_MAX: u32 = 128 * 1024;
@@ -29,6 +30,15 @@ pub(super) struct InboxReadState {
     /// True if the connection is queued to look up the end of its inbox, which its later QoS 0 messages must not
     /// overtake.
     barrier_requested: bool,
+}
+
+/// What a queued QoS 0 message waits for until its position among the inbox's messages is fixed.
+#[derive(Clone, Copy)]
+pub(crate) enum Unordered {
+    /// The end of the hold for retained messages that began at this time.
+    HeldBack(Instant),
+    /// The inbox positions of this many barriers.
+    BehindBarriers(u64),
 }
 
 impl Inner {
@@ -183,7 +193,26 @@ impl ClientSession {
     }
 
     pub(crate) fn may_be_overtaken(&self, topic: &str) -> bool {
-        self.has_inbox() && self.inner.lock().session.may_be_overtaken(topic)
+        self.has_inbox() && {
+            let inner = self.inner.lock();
+            inner.session.may_be_overtaken(topic)
+                || inner.held_back.as_ref().is_some_and(|held_back| held_back.has_any_topic(std::iter::once(topic)))
+        }
+    }
+
+    /// Returns `None` once no new inbox message can overtake the QoS 0 messages that were queued before the first call.
+    /// `previous` is the result of the last call.
+    pub(crate) fn unordered_qos_0(&self, previous: Option<Unordered>) -> Option<Unordered> {
+        self.inbox.as_ref()?;
+        let inner = self.inner.lock();
+        let placed = match (previous, inner.held_back.as_ref().map(|held_back| held_back.since())) {
+            _ if inner.ended => return None,
+            (None, Some(since)) => return Some(Unordered::HeldBack(since)),
+            (Some(Unordered::HeldBack(awaited)), Some(since)) if awaited == since => return previous,
+            (Some(Unordered::BehindBarriers(placed)), _) => placed,
+            _ => inner.session.barriers_placed(),
+        };
+        (inner.session.barriers_resolved() < placed).then_some(Unordered::BehindBarriers(placed))
     }
 
     /// Makes later QoS 0 messages wait for the inbox messages with a number below `end`.

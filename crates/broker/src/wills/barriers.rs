@@ -4,8 +4,8 @@
 //! a QoS 0 will and precedes the client's QoS 0 messages in the same stream. If the will is in an inbox, the marker
 //! makes the subscriber's session hold back later messages until it has read the inbox up to its current end.
 
-use crate::wills::Wills;
-use rollcall_contracts::{FanOut, NodeDelivery};
+use crate::wills::{Wills, reconnect::PUBLISH_DELAY_MAX};
+use rollcall_contracts::{FanOut, NodeDelivery, mutants::Mutant};
 use rollcall_routing::IgnoreConditions;
 use rollcall_types::{ClientId, Destination, Message, MessageProperties, QoS};
 use std::{sync::Arc, time::Duration};
@@ -14,8 +14,36 @@ use std::{sync::Arc, time::Duration};
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// About five seconds in total. Other clients' messages on the will's topic could have every marker rejected.
 const MARKER_ATTEMPTS_MAX: u32 = 10;
+const ORDER_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 impl Wills {
+    /// Keeps a QoS 0 will, which was just queued, in flight while a message from a subscriber's inbox could overtake it.
+    pub(super) fn track_until_ordered(&self, client_id: &ClientId, will: &Message) {
+        if will.qos > QoS::AtMostOnce || Mutant::HeldWillCountsAsDelivered.is_on() {
+            return;
+        }
+        let matching = self.subscriptions.matching_sessions(will, &IgnoreConditions, None, &NodeDelivery::plain());
+        let sessions = matching.sessions.iter().map(|one| one.session.clone());
+        let waiting: Vec<_> = sessions
+            .chain(self.subscriptions.members_with_inbox(&will.topic))
+            .filter_map(|session| Some((session.unordered_qos_0(None)?, session)))
+            .collect();
+        if waiting.is_empty() {
+            return;
+        }
+        let in_flight = self.in_flight.begin(client_id);
+        self.publish_tasks.spawn(tokio::time::timeout(PUBLISH_DELAY_MAX, async move {
+            let mut delay = FIRST_RETRY_DELAY;
+            for (mut state, session) in waiting {
+                while let Some(next) = session.unordered_qos_0(Some(state)) {
+                    tokio::time::sleep(delay).await;
+                    (state, delay) = (next, (delay * 2).min(ORDER_CHECK_INTERVAL_MAX));
+                }
+            }
+            drop(in_flight);
+        }));
+    }
+
     /// Sends a marker message to the nodes of a will's subscribers, and returns when no later message can overtake the
     /// will. The will must already be in its inboxes or, at QoS 0, queued for the other nodes.
     pub(super) async fn send_ordering_marker(&self, client_id: &ClientId, topic: &str, qos: QoS) {

@@ -27,6 +27,7 @@ use crate::{
     resources::Resources,
     retained::Retained,
     sessions::claim_updates::ClaimTracker,
+    subscriptions::Subscriptions,
     wills::{
         catch_up::FeedCatchUp,
         in_flight::InFlightWills,
@@ -57,6 +58,7 @@ pub struct Wills {
     peer_client: PeerClient,
     publish_tasks: TaskTracker,
     inboxes: Arc<Inboxes>,
+    subscriptions: Arc<Subscriptions>,
     delivery: Arc<LocalDelivery>,
     shared: Arc<SharedDispatcher>,
     claims: Arc<ClaimTracker>,
@@ -94,6 +96,7 @@ impl Wills {
             peer_client: resources.peer_client.clone(),
             publish_tasks: resources.publish_tasks.clone(),
             inboxes: inboxes.clone(),
+            subscriptions: resources.subscriptions.clone(),
             delivery: delivery.clone(),
             shared: shared.clone(),
             claims: claims.clone(),
@@ -148,12 +151,14 @@ impl Wills {
         if !for_all {
             let part = NodeDelivery { id, publisher: Some(client_id.clone()), ..NodeDelivery::plain() };
             self.delivery.deliver(message, fields, None, &part, &mut slow);
+            self.track_until_ordered(client_id, message);
             return Some(());
         }
         self.delivery.can_route(&message.topic, fields).then_some(())?;
         let spread = self.peers.plan_fan_out(&message.topic, message.qos, client_hash, fields);
         let spread = if_complete(fields, spread)?.with_message_id(id).with_publisher(client_id);
         let unserved = self.delivery.deliver(message, fields, None, &spread.local, &mut slow).unserved;
+        self.track_until_ordered(client_id, message);
         let dispatch = |group| self.shared.enqueue_guarded(message, group, Box::new(self.in_flight.begin(client_id)));
         for group in unserved {
             dispatch(unserved_locally(group, client_hash));

@@ -13,6 +13,7 @@ pub(crate) struct Barriers {
     waiting: VecDeque<BarrierQueueItem>,
     usage: QueueUsage,
     placed: u64,
+    resolved: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -34,6 +35,10 @@ impl Barriers {
         self.placed
     }
 
+    pub(crate) fn resolved(&self) -> u64 {
+        self.resolved
+    }
+
     /// Appends a marker that holds back later QoS 0 messages. If the last item is already a marker, the new one
     /// replaces it, so the limits on queued messages also bound the number of markers.
     pub(crate) fn place(&mut self) {
@@ -45,6 +50,7 @@ impl Barriers {
     /// Makes the QoS 0 messages behind the first `placed` ordering markers wait until the inbox has been read up to
     /// message number `end`. Markers that already have an inbox position keep it.
     pub(crate) fn resolve(&mut self, placed: u64, end: u64) {
+        self.resolved = self.resolved.max(placed);
         for waiting in &mut self.waiting {
             if matches!(waiting, BarrierQueueItem::Unresolved(count) if *count <= placed) {
                 *waiting = BarrierQueueItem::Barrier(end);

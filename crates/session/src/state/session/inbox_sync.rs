@@ -39,6 +39,12 @@ impl Session {
         self.barriers.as_ref().map_or(0, |barriers| barriers.placed())
     }
 
+    /// Returns how many of the placed barriers have their inbox position.
+    #[must_use]
+    pub fn barriers_resolved(&self) -> u64 {
+        self.barriers.as_ref().map_or(0, |barriers| barriers.resolved())
+    }
+
     /// Supplies the inbox position for the first `placed` calls to `place_barrier`: the QoS 0 messages that they hold
     /// back wait until the inbox has been read up to `end`. `end` must be the end of the inbox as observed after those
     /// calls.

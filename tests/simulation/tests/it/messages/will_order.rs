@@ -291,3 +291,20 @@ fn a_new_route_waits_for_each_remote_feed_only_up_to_its_own_read_point() {
         Ok(())
     });
 }
+
+#[test]
+fn a_qos_0_will_that_waits_behind_another_devices_will_precedes_a_message_from_the_inbox() {
+    catches(Mutant::HeldWillCountsAsDelivered, Setup::default(), |c: &mut Cluster| {
+        let watcher = c.connect(4, Connect::persistent("watcher"));
+        c.subscribe(&watcher, ALL_STATUSES, QOS);
+        let other = || Connect::clean("plug-18").will("devices/plug-18/status", "other", QOS);
+        c.connect(1, other());
+        let lost = c.connect(1, Connect::clean(DEVICE).will(STATUS, "offline", QoS::AtMostOnce));
+        let rule = c.hold(Calls::of(Kind::InboxRead).from(4));
+        c.connect(2, other());
+        lost.abort();
+        c.run(100);
+        reconnect_during(c, rule, 5, device());
+        c.expect_payloads(&watcher, &["other", "offline", "online"])
+    });
+}
