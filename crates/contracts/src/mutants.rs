@@ -53,6 +53,8 @@ pub enum Mutant {
     LaterRecipientsNotFlushed,
     /// A QoS 0 will counts as delivered although a message from the subscriber's inbox can still overtake it.
     HeldWillCountsAsDelivered,
+    /// A node delivers the will of a takeover that arrives after its sender was fenced.
+    FencedWillDelivered,
     /// A node adds a route before it has read the wills that are already due.
     SubscribesBehindFeed,
     /// A forwarded message is delivered to a session that resumed after it was sent.

@@ -149,7 +149,7 @@ impl Forwarder {
         &self,
         message: &Message,
         items: &EncodedMessage,
-        id: u64,
+        local: &NodeDelivery,
         view: Option<u64>,
         guard: Option<Arc<dyn WillGuard>>,
         (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<PendingReceipt>>),
@@ -164,7 +164,11 @@ impl Forwarder {
                     {
                         continue;
                     }
-                    let part = NodeDelivery { id, ..NodeDelivery::plain() };
+                    let part = NodeDelivery {
+                        id: local.id,
+                        will_incarnation: local.will_incarnation,
+                        ..NodeDelivery::plain()
+                    };
                     sent.push(self.send(node, items.item_for(&part)).await);
                     peers.push((node, part));
                 }
@@ -389,7 +393,7 @@ impl PeerPublisher for Forwarder {
             for (place, queued) in join_all(waited).await {
                 sent[place] = queued;
             }
-            self.send_to_new_routes(&message, &items, local.id, routes_version, guard, (peers, sent)).await
+            self.send_to_new_routes(&message, &items, &local, routes_version, guard, (peers, sent)).await
         }))
     }
 

@@ -4,11 +4,11 @@ use crate::{routes::Routes, stream_items};
 use bytes::Bytes;
 use metrics::{Counter, counter};
 use prost::Message as _;
-use rollcall_contracts::{DeliveryTarget, LocalDeliveryOutcome, NodeDelivery};
+use rollcall_contracts::{DeliveryTarget, LocalDeliveryOutcome, NodeDelivery, mutants::Mutant};
 use rollcall_mesh::{ItemOutcome, StreamItemHandler};
 use rollcall_proto::{PartialMessage, StreamItem, stream_item::Item};
 use rollcall_raft::payload;
-use rollcall_types::{ClientId, Message, MessageProperties, NodeId};
+use rollcall_types::{ClientId, Incarnation, Message, MessageProperties, NodeId};
 use std::{sync::Arc, time::Duration};
 
 /// Counts messages received from other nodes for local subscribers.
@@ -80,10 +80,17 @@ impl StreamItemHandler for StreamReceiver {
         if item.is_empty() {
             return ItemOutcome::Accepted;
         }
-        let StreamItem { item, publisher, tentative } = match StreamItem::decode(item) {
+        let StreamItem { item, publisher, tentative, will_incarnation } = match StreamItem::decode(item) {
             Ok(decoded) => decoded,
             Err(error) => return drop_undecodable(from, &error),
         };
+        if will_incarnation > 0
+            && self.routes.remote.read().has_ended(from, Incarnation(will_incarnation))
+            && !Mutant::FencedWillDelivered.is_on()
+        {
+            counter!("rollcall_messages_dropped_total", "reason" => "publisher_gone").increment(1);
+            return ItemOutcome::Accepted;
+        }
         let publisher = str::from_utf8(&publisher).ok().and_then(|id| ClientId::new(id).ok());
         let common = NodeDelivery { publisher, is_tentative: tentative, ..NodeDelivery::plain() };
         match item {

@@ -301,6 +301,10 @@ impl RemoteRoutes {
         }
     }
 
+    pub(crate) fn has_ended(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        matches!(self.incarnation_status(node, incarnation), IncarnationStatus::Stale)
+    }
+
     fn incarnation_status(&self, from: NodeId, of: Incarnation) -> IncarnationStatus {
         match self.members.get(&from) {
             None => IncarnationStatus::NotYetKnown,

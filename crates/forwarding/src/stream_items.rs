@@ -42,7 +42,7 @@ impl EncodedMessage {
 
     /// Returns the bytes to forward to one peer: the message, and which of the peer's subscribers receive it.
     pub(crate) fn item_for(&self, part: &NodeDelivery) -> Bytes {
-        if matches!(part, NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, .. })
+        if matches!(part, NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, will_incarnation: None, .. })
             && part.groups.is_empty()
         {
             return match self.message.len() <= COPIED_BYTES_MAX {
@@ -61,7 +61,10 @@ impl EncodedMessage {
             id: part.id,
         };
         let (publisher, tentative) = (Bytes::copy_from_slice(self.publisher()), self.tentative);
-        Bytes::from(StreamItem { item: Some(Item::Partial(partial)), publisher, tentative }.encode_to_vec())
+        let will_incarnation = part.will_incarnation.unwrap_or_default().0;
+        Bytes::from(
+            StreamItem { item: Some(Item::Partial(partial)), publisher, tentative, will_incarnation }.encode_to_vec(),
+        )
     }
 
     /// Encodes the item for a peer that has only non-shared subscribers. A [`StreamItem`] would allocate each field first.
@@ -141,7 +144,7 @@ mod tests {
         for (size, id, tentative) in [(1, "", false), (128, "d", true), (20_000, "d", false)] {
             let (message, publisher) = (vec![7; size], ClientId::new(id).ok());
             let item = Some(Item::Message(message.clone().into()));
-            let expected = StreamItem { item, publisher: id.into(), tentative }.encode_to_vec();
+            let expected = StreamItem { item, publisher: id.into(), tentative, will_incarnation: 0 }.encode_to_vec();
             let encoded = EncodedMessage { message, publisher, tentative, shared_item: OnceLock::new() };
             assert_eq!(encoded.item_for(&NodeDelivery::plain()), expected);
         }

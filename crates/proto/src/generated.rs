@@ -1516,6 +1516,9 @@ pub struct StreamItem {
     /// The sender does not know whether the message has a subscriber, and requests NotServed.unmatched.
     #[prost(bool, tag = "7")]
     pub tentative: bool,
+    /// For the will of a takeover, the sender's incarnation. The receiver discards the will if that has ended. Otherwise 0.
+    #[prost(uint64, tag = "8")]
+    pub will_incarnation: u64,
     #[prost(oneof = "stream_item::Item", tags = "1, 2, 3, 4, 5")]
     pub item: ::core::option::Option<stream_item::Item>,
 }

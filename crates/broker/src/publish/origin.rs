@@ -152,6 +152,10 @@ impl<O: Origin> Origin for Exporting<O> {
         self.0.is_source()
     }
 
+    fn is_will(&self) -> bool {
+        self.0.is_will()
+    }
+
     fn retained_version(&self) -> Option<RetainedVersion> {
         self.0.retained_version()
     }

@@ -142,6 +142,10 @@ impl Publisher {
             spread.local.client_hash = from.client_hash();
             spread.peers.iter_mut().for_each(|(_, part)| part.client_hash = from.client_hash());
         }
+        if from.is_will() {
+            spread.local.will_incarnation = Some(from.incarnation());
+            spread.peers.iter_mut().for_each(|(_, part)| part.will_incarnation = Some(from.incarnation()));
+        }
         if message.qos == QoS::ExactlyOnce {
             spread = spread.with_message_id(self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1));
         }

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use futures_util::future::{Either, Ready, ready};
 use rollcall_inbox::Recipients;
 use rollcall_routing::{ConditionCheck, IgnoreConditions, PatternMatch};
-use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, Message, NodeId, NodeName, QoS};
+use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, Incarnation, Message, NodeId, NodeName, QoS};
 use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
 /// Selects the subscribers that one node delivers a message to. A shared group is identified by its
@@ -30,6 +30,9 @@ pub struct NodeDelivery {
     /// The message follows a pattern route, which does not prove that it has a subscriber. The node reports if it has
     /// none.
     pub is_tentative: bool,
+    /// Set for the will of a takeover: the sender's incarnation. A reconnect does not wait for a fenced node, so the
+    /// receiver discards the will once that incarnation has ended.
+    pub will_incarnation: Option<Incarnation>,
 }
 
 impl NodeDelivery {
@@ -44,6 +47,7 @@ impl NodeDelivery {
             id: 0,
             publisher: None,
             is_tentative: false,
+            will_incarnation: None,
         }
     }
 
@@ -58,6 +62,7 @@ impl NodeDelivery {
             id: 0,
             publisher: None,
             is_tentative: false,
+            will_incarnation: None,
         }
     }
 
@@ -73,6 +78,7 @@ impl NodeDelivery {
             id: 0,
             publisher: None,
             is_tentative: false,
+            will_incarnation: None,
         }
     }
 

@@ -308,3 +308,24 @@ fn a_qos_0_will_that_waits_behind_another_devices_will_precedes_a_message_from_t
         c.expect_payloads(&watcher, &["other", "offline", "online"])
     });
 }
+
+#[test]
+fn the_will_of_a_takeover_is_discarded_if_it_arrives_after_its_node_was_fenced() {
+    catches(Mutant::FencedWillDelivered, Setup { lease_ms: 1000, ..Setup::default() }, |c: &mut Cluster| {
+        let watcher = watch(c, 2, ALL_STATUSES);
+        c.connect(1, device());
+        let rule = c.hold(Calls::of(Kind::Stream).from(5).to(2));
+        c.begin_connect(5, Connect::clean(DEVICE));
+        c.run(100);
+        c.isolate(5);
+        c.wait_until_fenced(5);
+        let next = c.connect(1, device());
+        c.publish(&next, STATUS, "online", QOS);
+        c.heal();
+        c.release(rule);
+        c.until("node 5 serves again", |c| c.is_ready(5));
+        let later = c.connect(5, Connect::clean("later"));
+        c.publish(&later, STATUS, "later", QOS);
+        c.expect_payloads(&watcher, &["online", "later"])
+    });
+}
