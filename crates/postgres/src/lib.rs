@@ -1,0 +1,1 @@
+//! A PostgreSQL client for sinks and logins.
