@@ -20,7 +20,7 @@ const EXTENDED_GRACE_MS_MAX: u64 = 3_600_000;
 /// An alert that this many outages have postponed gets only the shortest grace period, or an unstable cluster would
 /// never raise it.
 const POSTPONEMENTS_MAX: usize = 3;
-/// Outages that end closer together count as one.
+/// The least time between outages that count separately.
 const OUTAGE_SPACING_MS: u64 = 60_000;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl Rules {
     pub(crate) fn start_grace(&mut self, now: ClusterTime, applies: impl Fn(&AlertRule) -> bool) {
         for known in self.all.iter_mut().filter(|known| applies(&known.rule)) {
             known.not_before = now.plus_ms(known.grace_ms());
-            if now.since(known.outages[0]) >= OUTAGE_SPACING_MS {
+            if known.is_separate_outage(now) {
                 known.outages.rotate_right(1);
             }
             known.outages[0] = now;
@@ -131,6 +131,14 @@ fn grace_ms(rule: &AlertRule) -> u64 {
 impl KnownRule {
     pub(crate) fn grace_ms(&self) -> u64 {
         grace_ms(&self.rule)
+    }
+
+    /// Frequent outages count once per interval, which is long enough that they never shorten the first grace period.
+    fn is_separate_outage(&self, now: ClusterTime) -> bool {
+        let [newest, previous, ..] = self.outages;
+        let (gap, interval) = (now.since(newest), OUTAGE_SPACING_MS.max(self.grace_ms() / 2));
+        // An outage in progress is logged repeatedly.
+        gap >= GRACE_MS_MIN && gap.max(newest.since(previous)) >= interval
     }
 
     /// Returns when a condition that began at `since` has lasted long enough.

@@ -51,6 +51,23 @@ fn repeated_outages_do_not_postpone_an_alert_forever() {
 }
 
 #[test]
+fn frequent_outages_postpone_an_alert_by_minutes_and_a_continuous_one_until_its_end() {
+    for (for_s, gap_s, raised_after_s) in
+        [(60, 20, Some(140)), (60, 59, Some(295)), (600, 30, Some(330)), (60, 4, None)]
+    {
+        let mut world = World::with_rule(AlertCondition::Offline { for_s });
+        world.flap("a");
+        world.pause(3600);
+        let raised = (0..100).map(|round| round * gap_s).find(|_| {
+            world.apply(FleetCommand::Resume);
+            world.after(gap_s) == "a raised"
+        });
+        assert_eq!(raised, raised_after_s, "every {gap_s} s");
+        assert_eq!(world.after(50), "");
+    }
+}
+
+#[test]
 fn the_commands_of_a_paused_leader_change_nothing() {
     let mut world = World::with_rule(OFFLINE);
     world.flap("a");
