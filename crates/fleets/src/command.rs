@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 pub enum FleetCommand {
     /// Replaces definitions of a lower revision.
     Define(Definitions),
-    /// Applies the definitions to the next devices.
-    Scan,
+    /// Applies the definitions to the next devices. Their deadlines pass as in a tick.
+    Scan { through: ClusterTime },
     /// Fires the timers up to a time at which the leader knew that devices could connect.
     Tick { through: ClusterTime },
     /// Starts the grace period after an outage of this partition.

@@ -21,7 +21,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Evidence<'a> {
     pub(crate) now: ClusterTime,
     pub(crate) connection: Option<Connection<'a>>,
-    /// Set only by a tick. Any other entry may be the first after an outage, so no deadline passes in it.
+    /// Set only by a tick or a scan. Any other entry may be the first after an outage, so no deadline passes in it.
     pub(crate) elapsed_through: Option<ClusterTime>,
     /// Set only by the report of a publish.
     pub(crate) published_ms_ago: Option<u64>,

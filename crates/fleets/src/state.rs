@@ -90,7 +90,7 @@ impl FleetState {
         let now = cx.directory.now();
         match command {
             FleetCommand::Define(definitions) => self.define(definitions, cx),
-            FleetCommand::Scan => self.scan(cx),
+            FleetCommand::Scan { through } => self.scan(Cause::Tick { through: through.min(now) }, cx),
             FleetCommand::Tick { through } => self.tick(through.min(now), cx),
             FleetCommand::Resume => {
                 self.awaits_resume = false;
@@ -140,7 +140,7 @@ impl FleetState {
         self.rules.define(definitions.rules, &self.catalog, cx);
         self.rules.mutes = definitions.mutes;
         self.end_mutes(cx.directory);
-        self.scan(cx);
+        self.scan(Cause::Changed, cx);
     }
 
     fn step_size(&self) -> usize {
@@ -157,7 +157,7 @@ impl FleetState {
         }
     }
 
-    fn scan(&mut self, cx: &mut Context<'_>) {
+    fn scan(&mut self, cause: Cause, cx: &mut Context<'_>) {
         if !self.catalog.is_scanning() {
             return;
         }
@@ -165,7 +165,7 @@ impl FleetState {
         let client_ids = cx.directory.client_ids(self.catalog.cursor.as_ref(), limit);
         let is_last_step = client_ids.len() < limit;
         for client_id in client_ids {
-            self.refresh(&client_id, cx);
+            self.update(&client_id, cause, cx);
             self.catalog.cursor = Some(client_id);
             if cx.changes.len() >= DEVICES_PER_STEP {
                 return;
@@ -256,7 +256,7 @@ impl FleetState {
             commands.push(FleetCommand::Tick { through: now });
         }
         if self.catalog.is_scanning() {
-            commands.push(FleetCommand::Scan);
+            commands.push(FleetCommand::Scan { through: now });
         }
         commands
     }

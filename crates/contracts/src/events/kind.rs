@@ -35,7 +35,8 @@ impl EventKind {
         }
     }
 
-    pub(super) fn of_alert(change: &AlertChange) -> EventKind {
+    #[must_use]
+    pub fn of_alert(change: &AlertChange) -> EventKind {
         if change.cleared.is_some() { EventKind::AlertCleared } else { EventKind::AlertRaised }
     }
 

@@ -9,6 +9,8 @@ use rollcall_fleets::{
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::ClientId;
 
+const ALERT_BYTES_TYPICAL: usize = 256;
+
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FleetError {
     #[error("the fleet does not exist")]
@@ -48,7 +50,7 @@ pub trait Fleets: Send + Sync + 'static {
 /// Returns the content of a [`Transition::Alert`].
 #[must_use]
 pub fn encode_alert_change(change: &AlertChange) -> Box<[u8]> {
-    postcard::to_stdvec(change).unwrap_or_default().into()
+    postcard::to_extend(change, Vec::with_capacity(ALERT_BYTES_TYPICAL)).unwrap_or_default().as_slice().into()
 }
 
 /// Returns `None` unless the entry raises or clears an alert.

@@ -24,7 +24,7 @@ fn a_fleet_has_no_counts_until_all_its_members_are_known() {
     let all = Some([devices - 2, 2, 0]);
     assert_eq!(["f", "g", "h"].map(|name| world.counts(name)), [all, None, None]);
     world.state = postcard::from_bytes(&postcard::to_stdvec(&world.state).unwrap()).unwrap();
-    world.apply(FleetCommand::Scan);
+    world.apply(FleetCommand::Scan { through: world.clients.now });
     assert_eq!(["g", "h"].map(|name| world.counts(name)), [all, None]);
     let incomplete = world.state.summaries(None);
     world.lead();
@@ -32,6 +32,21 @@ fn a_fleet_has_no_counts_until_all_its_members_are_known() {
     assert_eq!(world.state.summaries(None).plus(&incomplete).unwrap().fleets["h"].counts, None);
     world.define(|_| {});
     assert_eq!(world.state.summaries(None).plus(&incomplete), None);
+}
+
+#[test]
+fn a_scan_raises_the_alerts_that_were_due_when_it_was_proposed() {
+    for (offline_s, expected) in [(59, 0), (60, 1)] {
+        let mut world = World::with_rule(OFFLINE);
+        (0..DEVICES_PER_STEP).for_each(|number| world.connect(&format!("d{number}")));
+        world.flap("last");
+        world.pause(offline_s);
+        world.define(|_| {});
+        let scan = FleetCommand::Scan { through: world.clients.now };
+        world.pause(600);
+        world.apply(scan);
+        assert_eq!(world.changes.len(), expected);
+    }
 }
 
 #[test]

@@ -17,11 +17,12 @@ pub(crate) struct EventFilter {
 
 impl EventFilter {
     pub(super) fn matches(&self, entry: &FeedEntry) -> bool {
-        if !EventKind::of(entry).is_some_and(|kind| self.kinds.contains(&kind)) {
-            return false;
-        }
-        let Some(change) = alert_change_of(entry) else { return self.matches_client(Some(&entry.client_id)) };
-        self.fleet.as_ref().is_none_or(|fleet| *fleet == change.alert.rule.fleet)
+        let Some(change) = alert_change_of(entry) else {
+            return EventKind::of(entry).is_some_and(|kind| self.kinds.contains(&kind))
+                && self.matches_client(Some(&entry.client_id));
+        };
+        self.kinds.contains(&EventKind::of_alert(&change))
+            && self.fleet.as_ref().is_none_or(|fleet| *fleet == change.alert.rule.fleet)
             && self.matches_client(change.alert.client_id())
     }
 

@@ -82,13 +82,13 @@ async fn maintain(client: &FleetClient, partition: PartitionId, turn: &Mutex<()>
 }
 
 /// Steps without a break would saturate the replication threads, and status queries would wait for replicas that lag.
-/// So a node's partitions take turns, and a scan, which has no deadline, uses only half of the time.
+/// So a node's partitions take turns, and a scan that cannot raise an alert uses only half of the time.
 async fn backlog_step(client: &FleetClient, partition: PartitionId, turn: &Mutex<()>) -> Option<()> {
     let _turn = timeout(TURN_TIMEOUT, turn.lock()).await;
     let started = Instant::now();
     step(client, partition).await?;
     let is_scanning = client.groups.replica_of(partition)?.replica().read().state.fleets.is_scanning();
-    if is_scanning {
+    if is_scanning && client.current().rules.is_empty() {
         sleep(started.elapsed().min(SCAN_PAUSE_MAX)).await;
     }
     Some(())

@@ -233,7 +233,7 @@ fn fleets_keep_their_bytes() {
 
     let commands = vec![
         FleetCommand::Define(definitions),
-        FleetCommand::Scan,
+        FleetCommand::Scan { through: log.now },
         FleetCommand::Tick { through: log.now },
         FleetCommand::Resume,
         FleetCommand::ResumeShares,

@@ -218,9 +218,13 @@ impl FeedIngester {
             }
             let in_event = |kind: EventKind| TopicInterest::in_event(state, kind.topic());
             let (connected, disconnected) = (in_event(EventKind::Connected), in_event(EventKind::Disconnected));
+            let alerts = [EventKind::AlertRaised, EventKind::AlertCleared].map(in_event);
+            let wants_alerts = alerts.iter().any(|interest| interest.plain || interest.needs_routes);
             let interest_in = |entry: &FeedEntry| match &entry.transition {
                 Transition::Connected => connected,
                 Transition::Disconnected(_) => disconnected,
+                // Every group reads every alert, and its kind is known only after decoding it.
+                Transition::Alert(_) if !wants_alerts => TopicInterest::default(),
                 Transition::Alert(_) => EventKind::of(entry).map(in_event).unwrap_or_default(),
                 Transition::WillDue(will) | Transition::WillReissued(will) => {
                     TopicInterest::in_will(state, &will.message.topic)
