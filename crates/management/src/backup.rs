@@ -43,7 +43,13 @@ pub(super) async fn respond(
     request: &mut Request,
     method: &Method,
 ) -> Result<Response<Body>, Problem> {
-    let call = Call { worker, deps: &worker.deps, caller, query: request.uri().query().map(str::to_owned) };
+    let call = Call {
+        worker,
+        deps: &worker.deps,
+        caller,
+        received_at: tokio::time::Instant::now(),
+        query: request.uri().query().map(str::to_owned),
+    };
     if *method == Method::POST {
         return restore(&call, request).await.map(into_buffered);
     }

@@ -5,6 +5,7 @@ use rollcall_cluster::{AuditAction, ClusterOutcome, Condition, ManagedChange};
 use rollcall_contracts::AccessChangeRequest;
 use rollcall_http_gateway::{Dependencies, data_plane::worker::Worker, error_response::Problem, in_runtime::InRuntime};
 use std::pin::pin;
+use tokio::time::Instant;
 
 /// The context that every management handler receives.
 pub(crate) struct Call<'a> {
@@ -12,6 +13,8 @@ pub(crate) struct Call<'a> {
     pub(crate) deps: &'a Dependencies,
     pub(crate) caller: Caller,
     pub(crate) query: Option<String>,
+    /// Precedes authentication, which can wait under overload.
+    pub(crate) received_at: Instant,
 }
 
 impl Call<'_> {

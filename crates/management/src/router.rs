@@ -43,6 +43,7 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
     };
     let wanted = route.required_role(&method)?;
     let worker = thread.worker()?;
+    let received_at = tokio::time::Instant::now();
     let caller = Caller::authorize(&worker.deps, request, &endpoint, wanted).await?;
     if method != Method::GET && !endpoint.supports_preconditions() {
         condition::reject_preconditions(request)?;
@@ -54,7 +55,8 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
     if endpoint == Endpoint::Backup {
         return backup::respond(worker, caller, request, &method).await;
     }
-    let call = Call { worker, deps: &worker.deps, caller, query: request.uri().query().map(str::to_owned) };
+    let call =
+        Call { worker, deps: &worker.deps, caller, received_at, query: request.uri().query().map(str::to_owned) };
     match endpoint {
         Endpoint::AllDeviceKeys => {
             body::ignore(request).await?;

@@ -41,7 +41,9 @@ pub(crate) async fn post(call: &Call<'_>, request: &mut Request, id: &str) -> Re
         into_message(GivenMessage { topic, payload, payload_base64, properties, ..GivenMessage::default() })?;
     let options = CallOptions { topic, payload, properties, until, reply_topic, timeout_ms, wait };
     let from = operator_publisher(call, None)?;
-    let result: CallResult =
-        call.worker.call_device(request, &from, CallAuthority::Role(Role::Operator), client_id, options).await?;
+    let result: CallResult = call
+        .worker
+        .call_device(request, call.received_at, &from, CallAuthority::Role(Role::Operator), client_id, options)
+        .await?;
     Ok(json(StatusCode::OK, &result))
 }

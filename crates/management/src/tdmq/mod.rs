@@ -77,7 +77,13 @@ async fn run(thread: &WorkerThread, request: &mut Request) -> ActionResult {
     if required("x-tc-version")? != VERSION {
         return Err(ApiError::new("NoSuchVersion", format!("only version {VERSION} is supported")));
     }
-    let context = Context::new(Call { worker, deps: &worker.deps, caller, query: None })?;
+    let context = Context::new(Call {
+        worker,
+        deps: &worker.deps,
+        caller,
+        received_at: tokio::time::Instant::now(),
+        query: None,
+    })?;
     actions::run(&context, action, Parameters::parse(&body)?).await
 }
 

@@ -1,4 +1,4 @@
-//! Device calls whose caller loses its access.
+//! Device calls whose caller loses its access, or waits for it.
 
 use crate::{
     fakes::{Call, GOOD, World, start},
@@ -57,4 +57,13 @@ fn a_call_that_may_have_been_sent_ends_as_unknown_with_its_credentials() {
     running.world.forget_credentials();
     let answer = connection.answer();
     assert_eq!((answer.status(), answer.body.contains("caller_not_authorized")), (504, true), "{}", answer.body);
+}
+
+#[test]
+fn a_call_whose_password_check_hangs_ends_at_its_deadline() {
+    let running = start();
+    let _held = running.world.held_logins.blocking_write();
+    let mut connection = running.connect();
+    connection.send(request("asleep").replace("600000", "50"));
+    assert_eq!(connection.answer().status(), 503);
 }

@@ -24,14 +24,16 @@ use actix_http::{Request, Response, StatusCode, Version};
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use rollcall_api_model::{CallResult, CallState};
-use rollcall_contracts::{CallFailure, CallOutcome, DeviceCall, HttpPublisher, payload_and_property_bytes};
+use rollcall_contracts::{AuthError, CallFailure, CallOutcome, DeviceCall, HttpPublisher, payload_and_property_bytes};
 use rollcall_types::{ClientId, MessageId};
 use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The delay between the attempts of a waiting call doubles within these bounds.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
+/// Lets a caller with very short calls finish one password check, whose result is then cached.
+const AUTHENTICATION_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 const TOO_MANY_CALLS: Problem = Problem::unavailable(
     "too_many_calls",
@@ -43,7 +45,8 @@ const TOO_MANY_CONNECTIONS: &str = "calls hold three quarters of the connections
 
 impl Worker {
     pub(crate) async fn call_from_data_port(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-        let (from, client_id, mut options) = match self.check_call_head(request).await {
+        let received_at = Instant::now();
+        let (from, client_id, mut options) = match self.check_call_head(request, received_at).await {
             Ok(head) => head,
             Err(problem) => {
                 // Drain a small body, so that the client can read the error before the connection closes.
@@ -52,8 +55,7 @@ impl Worker {
             }
         };
         options.payload = self.read_payload(request).await?.0;
-        self.check_not_reserved(&from.client_id).await?;
-        let result = self.call_device(request, &from, CallAuthority::Policies, client_id, options).await?;
+        let result = self.call_device(request, received_at, &from, CallAuthority::Policies, client_id, options).await?;
         let status = match result.reason {
             None => StatusCode::OK,
             Some(_) if result.result == CallState::NotSent => StatusCode::CONFLICT,
@@ -62,25 +64,40 @@ impl Worker {
         Ok(json(status, &result))
     }
 
-    async fn check_call_head(&self, request: &Request) -> Result<(HttpPublisher, ClientId, CallOptions), Problem> {
-        let account = authenticate_user(&self.deps, request).await?;
-        let client_id = decode_segment(call_segment(request.path()).unwrap_or_default(), self.client_id_bytes_max)?;
-        let options = CallOptions::parse(request.uri().query())?;
-        let calling_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
-        Ok((self.publisher(request, account, calling_as)?, client_id, options))
+    /// Under overload, a password check can queue for longer than the call may take.
+    async fn check_call_head(
+        &self,
+        request: &Request,
+        received_at: Instant,
+    ) -> Result<(HttpPublisher, ClientId, CallOptions), Problem> {
+        let options = CallOptions::parse(request.uri().query());
+        let timeout = options.as_ref().ok().and_then(|options| options.timeout().ok());
+        let checks = async {
+            let account = authenticate_user(&self.deps, request).await?;
+            let client_id = decode_segment(call_segment(request.path()).unwrap_or_default(), self.client_id_bytes_max)?;
+            let options = options?;
+            let calling_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
+            let from = self.publisher(request, account, calling_as)?;
+            self.check_not_reserved(&from.client_id).await?;
+            Ok((from, client_id, options))
+        };
+        let Some(timeout) = timeout else { return checks.await };
+        let deadline = received_at + timeout.max(AUTHENTICATION_TIMEOUT_MIN);
+        timeout_at(deadline, checks).await.unwrap_or_else(|_| Err(Problem::from(AuthError::Busy)))
     }
 
     /// Runs a call until it ends or the caller disconnects. An error means that nothing was sent.
     pub async fn call_device(
         &self,
         request: &mut Request,
+        received_at: Instant,
         from: &HttpPublisher,
         authority: CallAuthority,
         client_id: ClientId,
         options: CallOptions,
     ) -> Result<CallResult, Problem> {
         let (id, limits, metrics) = (from.message_id, &self.write_limits, &self.request_metrics);
-        let deadline = Instant::now() + options.timeout()?;
+        let deadline = received_at + options.timeout()?;
         let subscribe_wait_ms = if options.wait { SUBSCRIBE_WAIT_MS } else { 0 };
         let message = Arc::new(options.into_message(id, limits.publish)?);
 
@@ -126,6 +143,9 @@ impl Worker {
         deadline: Instant,
     ) -> Result<CallOutcome, Problem> {
         let remaining = || deadline.saturating_duration_since(Instant::now());
+        if remaining().is_zero() {
+            return Ok(CallOutcome::NotSent(CallFailure::Timeout));
+        }
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let outcome = tokio::select! {

@@ -32,6 +32,7 @@ impl Admission for Fake {
         source: SourceAddress,
     ) -> Result<Arc<Account>, AuthError> {
         self.0.note(Call::Authenticate);
+        drop(self.0.held_logins.read().await);
         assert!(source.is_loopback());
         // Needs the runtime that was handed over: the gateway's own threads do not run this one.
         tokio::task::spawn_blocking(|| ()).await.unwrap();

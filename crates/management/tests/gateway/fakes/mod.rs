@@ -92,6 +92,7 @@ pub(crate) struct World {
     pub(crate) controlled: Mutex<Result<(), ControlError>>,
     /// Answers are held back while this is locked for writing.
     pub(crate) held: tokio::sync::RwLock<()>,
+    pub(crate) held_logins: tokio::sync::RwLock<()>,
     calls: Mutex<Vec<Call>>,
     /// Whether the one right pair was shown before.
     pub(crate) known: Mutex<bool>,
@@ -171,6 +172,7 @@ impl World {
             changed: Mutex::new(Ok(())),
             controlled: Mutex::new(Ok(())),
             held: tokio::sync::RwLock::new(()),
+            held_logins: tokio::sync::RwLock::new(()),
             calls: Mutex::default(),
             known: Mutex::new(false),
         })
