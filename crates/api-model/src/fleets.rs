@@ -67,7 +67,12 @@ pub struct GivenRetirement {
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct RetiredDevices {
+    /// Includes listed devices that were already retired.
     pub retired: u64,
+    /// The listed members that were skipped because they are online.
+    pub online: Vec<String>,
+    /// The listed ids that were skipped because they are not in the fleet.
+    pub not_members: Vec<String>,
 }
 
 /// A page of open alerts.

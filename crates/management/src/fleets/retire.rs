@@ -3,12 +3,20 @@
 use crate::{call::Call, clients::path_client_id, json_body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use rollcall_api_model::{GivenRetirement, RetiredDevices};
 use rollcall_cluster::{AuditAction, NOTE_BYTES_MAX};
-use rollcall_fleets::Retirement;
+use rollcall_fleets::{DeviceQuery, Retirement};
 use rollcall_http_gateway::{error_response::Problem, response::json};
+use rollcall_types::ClientId;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const CLIENT_IDS_MAX: usize = 1000;
+const LOOKUPS_IN_FLIGHT_MAX: usize = 32;
+/// Outlasts an election and the lease of a failed node.
+const RETRY_PERIOD: Duration = Duration::from_secs(12);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 const BODY_ERROR: &str =
     "the body must be either {\"client_ids\":[…]} with 1 to 1000 ids, or {\"offline_for_s\":86400}";
 const INTERRUPTED_ERROR: &str =
@@ -26,11 +34,66 @@ pub(crate) async fn post(call: &Call<'_>, request: &mut Request, name: &str) -> 
     let given: GivenRetirement = json_body::import_body(request, BODY_ERROR).await?;
     let (devices, detail) = select(call, &given)?;
     // Keeps unknown fleets out of the audit log. A fleet also proves that all members can store the record.
-    call.in_runtime(call.deps.fleets.summary(name)).await?;
-    call.record_audit(AuditAction::RetireDevices, name, &detail).await?;
-    let outcome = call.in_runtime(call.deps.fleets.retire(name, devices)).await;
-    let retired = outcome.map_err(|_| Problem::not_applied(true).with_detail(INTERRUPTED_ERROR))?;
-    Ok(json(StatusCode::OK, &RetiredDevices { retired }))
+    retry(call, || call.deps.fleets.summary(name)).await?;
+    retry(call, || call.record_audit(AuditAction::RetireDevices, name, &detail)).await?;
+    let outcome = match devices {
+        Retirement::Listed(client_ids) => retire_listed(call, name, client_ids).await,
+        Retirement::OfflineForMs(ms) => retire_offline(call, name, ms).await,
+    };
+    let result: RetiredDevices = outcome.map_err(|_| Problem::not_applied(true).with_detail(INTERRUPTED_ERROR))?;
+    Ok(json(StatusCode::OK, &result))
+}
+
+async fn retire_listed(call: &Call<'_>, name: &str, mut ids: Vec<ClientId>) -> Result<RetiredDevices, Problem> {
+    ids.sort_unstable();
+    ids.dedup();
+    let (fleets, mut result) = (&call.deps.fleets, RetiredDevices::default());
+    let retired = retry(call, || fleets.retire(name, Retirement::Listed(ids.clone()))).await?;
+    if retired == ids.len() as u64 {
+        return Ok(RetiredDevices { retired, ..result });
+    }
+    for chunk in ids.chunks(LOOKUPS_IN_FLIGHT_MAX) {
+        let states = retry(call, || try_join_all(chunk.iter().map(|id| fleets.of_client(id)))).await?;
+        for (id, state) in chunk.iter().zip(states) {
+            if state.is_retired {
+                result.retired += 1;
+            } else if state.fleets.iter().any(|fleet| fleet == name) {
+                result.online.push(id.as_str().to_owned());
+            } else {
+                result.not_members.push(id.as_str().to_owned());
+            }
+        }
+    }
+    Ok(result)
+}
+
+/// Counts the devices first, because an interrupted attempt does not report how many it has retired.
+async fn retire_offline(call: &Call<'_>, name: &str, ms: u64) -> Result<RetiredDevices, Problem> {
+    let fleets = &call.deps.fleets;
+    let query = DeviceQuery { fleet: name.to_owned(), offline_for_ms: Some(ms), limit: 1, ..DeviceQuery::default() };
+    let selected = retry(call, || fleets.devices(query.clone())).await?.total();
+    let attempt = || fleets.retire(name, Retirement::OfflineForMs(ms));
+    let retired = match call.in_runtime(attempt()).await {
+        Ok(retired) => retired,
+        Err(_) => retry(call, attempt).await?.max(selected),
+    };
+    Ok(RetiredDevices { retired, ..RetiredDevices::default() })
+}
+
+/// Repeats a step while the cluster is unavailable.
+async fn retry<T, E: Into<Problem>, F: Future<Output = Result<T, E>>>(
+    call: &Call<'_>,
+    step: impl Fn() -> F,
+) -> Result<T, Problem> {
+    let deadline = Instant::now() + RETRY_PERIOD;
+    loop {
+        match call.in_runtime(step()).await.map_err(Into::<Problem>::into) {
+            Err(problem) if problem.status == StatusCode::SERVICE_UNAVAILABLE && Instant::now() < deadline => {
+                sleep(RETRY_DELAY).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Returns the selection, and its description for the audit log.

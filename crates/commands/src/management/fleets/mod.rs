@@ -20,7 +20,7 @@ use rollcall_api_model::{
 };
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::{Map, json};
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 const COUNTS_HEADER: [&str; 8] =
     ["fleet", "devices", "online", "offline", "never connected", "online share", "alerts", "muted"];
@@ -220,11 +220,9 @@ fn retire(RetireArguments { fleet, ids, offline_for }: &RetireArguments) -> Resu
     let retired = response.body.retired;
     let sentence = format!("{retired} {} retired", if retired == 1 { "device is" } else { "devices are" });
     output::print_result(fleet.api.json, &response.json, sentence)?;
-    let listed = ids.iter().collect::<BTreeSet<_>>().len() as u64;
-    match listed.saturating_sub(retired) {
-        0 => Ok(()),
-        skipped => Err(Failure::new(format!(
-            "skipped {skipped} of {listed} ids: online, already retired or not in this fleet"
-        ))),
+    let mut skipped = Vec::new();
+    for (ids, reason) in [(&response.body.online, "online"), (&response.body.not_members, "not in this fleet")] {
+        skipped.extend(ids.iter().map(|id| format!("skipped {}: it is {reason}", output::printable(id))));
     }
+    if skipped.is_empty() { Ok(()) } else { Err(Failure::from_messages(skipped)) }
 }

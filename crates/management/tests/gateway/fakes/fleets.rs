@@ -18,6 +18,8 @@ pub(crate) struct FakeFleets {
     pub(crate) error: Mutex<Option<StatusError>>,
     pub(crate) unmatched: Mutex<Selector>,
     pub(crate) last_query: Mutex<DeviceQuery>,
+    /// Fails only the next attempt.
+    pub(crate) retire_error: Mutex<Option<StatusError>>,
     pub(crate) retirements: Mutex<Vec<Retirement>>,
 }
 
@@ -79,6 +81,9 @@ impl Fleets for FakeFleets {
 
     async fn of_client(&self, client_id: &ClientId) -> Result<ClientFleets, FleetError> {
         let alerts = if client_id.as_str() == "a" { vec![alert()] } else { Vec::new() };
+        if let id @ ("retired" | "unknown") = client_id.as_str() {
+            return Ok(ClientFleets { is_retired: id == "retired", ..ClientFleets::default() });
+        }
         Ok(ClientFleets { fleets: vec!["trucks".to_owned()], alerts, is_retired: false })
     }
 
@@ -91,6 +96,6 @@ impl Fleets for FakeFleets {
 
     async fn retire(&self, _: &str, devices: Retirement) -> Result<u64, FleetError> {
         self.retirements.lock().push(devices);
-        Ok(1)
+        self.retire_error.lock().take().map_or(Ok(1), |error| Err(error.into()))
     }
 }

@@ -251,6 +251,22 @@ fn retiring_needs_an_operator_and_one_selection_and_is_audited() {
 }
 
 #[test]
+fn retiring_outlasts_an_election_and_names_the_skipped_ids() {
+    let (running, mut admin) = with_trucks();
+    for (body, expected) in [
+        (json!({"offline_for_s": 9}), json!({"retired": DEVICES.len(), "online": [], "not_members": []})),
+        (
+            json!({"client_ids": ["a", "retired", "unknown", "a"]}),
+            json!({"retired": 1, "online": ["a"], "not_members": ["unknown"]}),
+        ),
+    ] {
+        *running.world.fleets.retire_error.lock() = Some(StatusError::NoQuorum);
+        let response = admin.put("POST", "/api/v1/fleets/trucks/retire", GOOD, &body.to_string());
+        assert_eq!(serde_json::from_str::<Value>(&response.body).unwrap(), expected);
+    }
+}
+
+#[test]
 fn gauges_vanish_without_a_quorum_and_with_their_fleet() {
     let (running, mut admin) = with_trucks();
     let mut scrape = || admin.ask("GET", "/metrics", "").body;
