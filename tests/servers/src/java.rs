@@ -1,9 +1,9 @@
 //! Finds a server's jars, compiles the helpers in `java/`, and runs Java processes.
 
+use crate::skip::report_skipped;
 use std::{
     env,
     fs::{self, File},
-    io::Write as _,
     net::TcpStream,
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
@@ -33,11 +33,7 @@ impl Java {
         let jars = installed.map_or_else(|| package.join("../../target/servers"), PathBuf::from).join(server);
         let has_jdk = env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join("javac").is_file());
         let Some(jars) = jars.canonicalize().ok().filter(|_| has_jdk) else {
-            let need = format!("a JDK and {server} (run tests/servers/install)");
-            let is_required = env::var_os("ROLLCALL_SCENARIOS_ALL").is_some();
-            assert!(!is_required, "{test} needs {need}, and ROLLCALL_SCENARIOS_ALL is set");
-            // The test runner captures the printing macros, but not the handle.
-            drop(writeln!(std::io::stderr(), "\n*** LEFT OUT: {test}: needs {need} ***\n"));
+            report_skipped(test, &format!("a JDK and {server} (run tests/servers/install)"));
             return None;
         };
         let directory = TempDir::new().expect("cannot create a temporary directory");
