@@ -50,6 +50,7 @@ pub use access::policy_import::{PolicyImport, PolicyImportPlan, PolicyImportResu
 pub use access::policy_set::{PolicyChange, PolicySet};
 pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use access::user::{USERNAME_BYTES_MAX, User, UserError};
+pub use access::user_batch::{MANIFEST_FORMAT, UserBatch, UserChange};
 pub use access::user_import::{
     HashUpgrade, IMPORT_FORMAT, UserCredentials, UserImport, UserImportResult, foreign_hash, mark_foreign_hash,
 };

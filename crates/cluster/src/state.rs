@@ -11,6 +11,7 @@ mod policy_import;
 mod policy_set;
 mod resources;
 mod restore;
+mod user_batch;
 mod user_deletion;
 mod user_import;
 

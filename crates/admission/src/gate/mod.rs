@@ -150,6 +150,22 @@ impl Admission {
         self.pool.run(Class::NewPassword, hash).await
     }
 
+    /// Compares a password for an administrator, without counting a login. Returns `None` if too many hashes are queued.
+    pub async fn has_password(&self, user: rollcall_cluster::User, password: String) -> Option<bool> {
+        let verifiers = Arc::clone(&self.passwords.verifiers);
+        if verifiers.matches(&user, password.as_bytes()) == Some(true) {
+            return Some(true);
+        }
+        let verify = move || {
+            let matches = crate::credentials::password::verify(password.as_bytes(), &user.password_hash);
+            if matches {
+                verifiers.offer(&user, password.as_bytes());
+            }
+            matches
+        };
+        self.run_hashing(verify).await
+    }
+
     /// Returns the number of entries in the credential cache.
     #[must_use]
     pub fn cached_credentials(&self) -> usize {

@@ -1,9 +1,9 @@
 //! Changes requested through the management API. Each has an actor and a precondition, and is written to the audit log.
 
 use crate::{
-    Actor, ApiToken, Authority, BlockRule, CertificateState, Condition, DeviceCertificate, IMPORT_FORMAT, Policy,
-    PolicyImport, PolicySet, RESOURCES_FORMAT, ResourceBatch, ResourceKey, ResourcePut, Role, ScramKeys, User,
-    UserImport,
+    Actor, ApiToken, Authority, BlockRule, CertificateState, Condition, DeviceCertificate, IMPORT_FORMAT,
+    MANIFEST_FORMAT, Policy, PolicyImport, PolicySet, RESOURCES_FORMAT, ResourceBatch, ResourceKey, ResourcePut, Role,
+    ScramKeys, User, UserBatch, UserImport,
 };
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -117,6 +117,9 @@ pub enum ManagedChange {
     SetPolicies(PolicySet),
     /// Deletes those of the named users that exist, atomically and with one audit record.
     DeleteUsers(BTreeSet<String>),
+    ChangeUsers(UserBatch),
+    /// Replaces the whole policy list. Its precondition refers to [`crate::ClusterState::policies_tag`].
+    ReplacePolicies(Vec<Policy>),
 }
 
 /// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
@@ -145,6 +148,8 @@ pub enum AuditAction {
     SkipRecord,
     ResyncSink,
     RetireDevices,
+    /// Compares the passwords or secrets of a manifest with the stored ones.
+    CompareSecrets,
 }
 
 impl AuditAction {
@@ -170,6 +175,7 @@ impl AuditAction {
             AuditAction::TestConnection => "test_connection",
             AuditAction::SkipRecord => "skip_record",
             AuditAction::ResyncSink => "resync_sink",
+            AuditAction::CompareSecrets => "compare_secrets",
             AuditAction::RetireDevices => "retire_devices",
         }
     }
@@ -188,6 +194,7 @@ impl AuditAction {
             A::StartRebalance
             | A::CancelRebalance
             | A::TestConnection
+            | A::CompareSecrets
             | A::SkipRecord
             | A::ResyncSink
             | A::RetireDevices => 8,
@@ -224,6 +231,7 @@ impl ManagedChange {
             ManagedChange::ImportUsers(_) | ManagedChange::ImportPolicies(_) => IMPORT_FORMAT,
             ManagedChange::SetPolicies(_) => PolicySet::FORMAT,
             ManagedChange::DeleteUsers(_) => USER_DELETION_FORMAT,
+            ManagedChange::ChangeUsers(_) | ManagedChange::ReplacePolicies(_) => MANIFEST_FORMAT,
             _ => 2,
         }
     }
@@ -266,6 +274,8 @@ impl ManagedChange {
             ManagedChange::ImportPolicies(_) => "import_policies",
             ManagedChange::SetPolicies(_) => "set_policies",
             ManagedChange::DeleteUsers(_) => "delete_users",
+            ManagedChange::ChangeUsers(_) => "change_users",
+            ManagedChange::ReplacePolicies(_) => "replace_policies",
         }
     }
 
@@ -303,8 +313,9 @@ impl ManagedChange {
             ManagedChange::DeleteUsers(names) => {
                 truncate_note(&names.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
             }
-            ManagedChange::SetPolicies(set) => {
-                truncate_note(&set.policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>().join(", "))
+            ManagedChange::ChangeUsers(batch) => truncate_note(&batch.usernames().collect::<Vec<_>>().join(", ")),
+            ManagedChange::SetPolicies(PolicySet { policies, .. }) | ManagedChange::ReplacePolicies(policies) => {
+                truncate_note(&policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>().join(", "))
             }
         }
     }
@@ -341,6 +352,8 @@ impl ManagedChange {
             // The text is replicated state, so the changes of earlier formats keep their plural.
             ManagedChange::SetPolicies(set) if set.policies.len() == 1 => "1 policy".to_owned(),
             ManagedChange::SetPolicies(set) => format!("{} policies", set.policies.len()),
+            ManagedChange::ReplacePolicies(policies) => format!("a list of {}", policies.len()),
+            ManagedChange::ChangeUsers(batch) => truncate_note(&batch.summary()),
             ManagedChange::DeleteUsers(names) if names.len() == 1 => "1 user".to_owned(),
             ManagedChange::DeleteUsers(names) => format!("{} users", names.len()),
             ManagedChange::PutResource(_)

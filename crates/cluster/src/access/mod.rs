@@ -8,8 +8,9 @@ pub(crate) mod managed;
 pub(crate) mod policy_import;
 pub(crate) mod policy_set;
 pub(crate) mod scram_keys;
-mod tags;
+pub(crate) mod tags;
 pub(crate) mod user;
+pub(crate) mod user_batch;
 pub(crate) mod user_import;
 pub(crate) mod verifiers;
 

@@ -31,7 +31,9 @@ impl PolicySet {
         self.policies.iter().position(|policy| !names.insert(&policy.name))
     }
 
-    pub(crate) fn merge_into(&self, listed: &[Policy]) -> Vec<Policy> {
+    /// Returns the list that results from storing this set.
+    #[must_use]
+    pub fn merge_into(&self, listed: &[Policy]) -> Vec<Policy> {
         let given = names(&self.policies);
         if let Some(position) = self.position {
             let mut merged: Vec<_> = listed.iter().filter(|one| !given.contains(&*one.name)).cloned().collect();

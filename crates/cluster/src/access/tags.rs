@@ -60,6 +60,13 @@ impl Policy {
     }
 }
 
+pub(crate) fn of_policy_list(policies: &[Policy]) -> u64 {
+    policies
+        .iter()
+        .fold(TagHasher::new("policies"), |hasher, policy| hasher.bytes(&policy.tag().to_le_bytes()))
+        .finish()
+}
+
 impl BlockRule {
     #[must_use]
     pub fn tag(&self) -> u64 {

@@ -84,7 +84,8 @@ impl ResourceBatch {
 }
 
 impl Resources {
-    pub(crate) fn apply(&mut self, change: ResourceChange, now: ClusterTime) {
+    /// Applies a change without any check.
+    pub fn apply(&mut self, change: ResourceChange, now: ClusterTime) {
         let set = Arc::make_mut(self.0.entry(change.key().kind.clone()).or_default());
         set.revision = set.revision.saturating_add(1);
         match change {

@@ -130,7 +130,7 @@ impl Resources {
         self.0.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (ResourceKey, &StoredResource)> {
+    pub fn iter(&self) -> impl Iterator<Item = (ResourceKey, &StoredResource)> {
         self.0.iter().flat_map(|(kind, set)| {
             set.by_name.iter().map(move |(name, resource)| (ResourceKey::new(kind, name), resource))
         })

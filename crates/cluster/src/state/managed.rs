@@ -66,8 +66,10 @@ impl ClusterState {
             | ManagedChange::ChangeResources(_)
             | ManagedChange::ImportUsers(_)
             | ManagedChange::DeleteUsers(_)
+            | ManagedChange::ChangeUsers(_)
             | ManagedChange::SetPolicies(_)
             | ManagedChange::ImportPolicies(_) => None,
+            ManagedChange::ReplacePolicies(_) => Some(self.policies_tag()),
             ManagedChange::PutResource(put) => self.resources.get(&put.key).map(|stored| stored.tag),
             ManagedChange::DeleteResource(key) => self.resources.get(key).map(|stored| stored.tag),
             ManagedChange::RegisterAuthority { id, .. }
@@ -134,6 +136,8 @@ impl ClusterState {
             ManagedChange::ImportPolicies(import) => self.import_policies(import),
             ManagedChange::SetPolicies(set) => self.set_policies(&set),
             ManagedChange::DeleteUsers(names) => self.delete_users(names),
+            ManagedChange::ChangeUsers(batch) => super::user_batch::apply(self, batch),
+            ManagedChange::ReplacePolicies(policies) => self.replace_policies(policies),
         }
     }
 

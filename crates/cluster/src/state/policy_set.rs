@@ -30,11 +30,34 @@ impl ClusterState {
     pub(crate) fn set_policies(&mut self, set: &PolicySet) -> Result<ClusterOutcome, ClusterRefusal> {
         self.ensure_format_adopted(PolicySet::FORMAT)?;
         let policies = self.policies_with(set)?;
+        Ok(self.store_policies(policies))
+    }
+
+    /// Returns the version hash of the whole policy list, including its order.
+    #[must_use]
+    pub fn policies_tag(&self) -> u64 {
+        crate::access::tags::of_policy_list(self.policies())
+    }
+
+    pub(crate) fn replace_policies(&mut self, policies: Vec<Policy>) -> Result<ClusterOutcome, ClusterRefusal> {
+        self.ensure_format_adopted(crate::MANIFEST_FORMAT)?;
+        let mut set = PolicySet { policies, position: None };
+        if set.first_misnamed().is_some() {
+            return Err(ClusterRefusal::ConditionFailed);
+        }
+        if set.policies.len() > self.policies_max() {
+            return Err(limit_reached(self.policies_max()));
+        }
+        set.policies.push(Policy::end_of_list());
+        Ok(self.store_policies(set.policies))
+    }
+
+    fn store_policies(&mut self, policies: Vec<Policy>) -> ClusterOutcome {
         if policies == self.policies {
-            return Ok(ClusterOutcome::Unchanged);
+            return ClusterOutcome::Unchanged;
         }
         self.policies = policies;
-        Ok(self.bump_access_revision())
+        self.bump_access_revision()
     }
 }
 

@@ -2,7 +2,7 @@
 //! resources.
 
 use async_trait::async_trait;
-use rollcall_cluster::{ClusterOutcome, ClusterState, Condition, ManagedChange, ScramKeys, TOKEN_HASH_BYTES};
+use rollcall_cluster::{ClusterOutcome, ClusterState, Condition, ManagedChange, ScramKeys, TOKEN_HASH_BYTES, User};
 use rollcall_types::ClusterTime;
 use std::fmt;
 
@@ -70,6 +70,9 @@ pub trait AccessControl: Send + Sync + 'static {
 
     /// Computes the stored form of a password. Fails if the hash cannot be computed at the moment.
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable>;
+
+    /// Returns true if this is the user's password. A wrong one costs a hash, as it does in a login.
+    async fn has_password(&self, user: User, password: String) -> Result<bool, ChangeUnavailable>;
 
     /// Generates a token. The token is valid only after a change adds it to the cluster state.
     fn issue_token(&self) -> IssuedToken;

@@ -169,6 +169,10 @@ impl AccessControl for Node {
         Err(ChangeUnavailable)
     }
 
+    async fn has_password(&self, _: rollcall_cluster::User, _: String) -> Result<bool, ChangeUnavailable> {
+        Err(ChangeUnavailable)
+    }
+
     fn issue_token(&self) -> IssuedToken {
         unreachable!("resources need no tokens")
     }

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use rand::Rng as _;
 use rollcall_admission::{Admission, HashError, derive_scram_keys, hash_password, issue_token};
 use rollcall_cluster::{
-    Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, ManagedChange, ManagedRequest, Policy,
+    Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, ManagedChange, ManagedRequest, Policy, User,
     foreign_hash,
 };
 use rollcall_contracts::{AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken};
@@ -109,6 +109,7 @@ fn users_with_new_password(change: &ManagedChange) -> Vec<String> {
             let native = import.users.iter().filter(|user| foreign_hash(&user.password_hash.0).is_none());
             native.map(|user| user.username.clone()).collect()
         }
+        ManagedChange::ChangeUsers(batch) => batch.puts().map(|user| user.username.clone()).collect(),
         _ => Vec::new(),
     }
 }
@@ -171,6 +172,10 @@ impl AccessControl for ReplicatedAccess {
         let hashed = hashed.and_then(Result::ok).ok_or(ChangeUnavailable)?;
         self.admission.verifiers().password_hashed(password.as_bytes(), &hashed.hash);
         Ok(hashed)
+    }
+
+    async fn has_password(&self, user: User, password: String) -> Result<bool, ChangeUnavailable> {
+        self.admission.has_password(user, password).await.ok_or(ChangeUnavailable)
     }
 
     fn issue_token(&self) -> IssuedToken {

@@ -2,6 +2,7 @@
 
 pub(crate) mod certificates;
 mod imports;
+mod manifests;
 pub(crate) mod policies;
 pub(crate) mod policy_cost;
 pub(crate) mod policy_sources;

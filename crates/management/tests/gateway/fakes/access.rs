@@ -184,6 +184,10 @@ impl AccessControl for Fake {
         Ok(HashedPassword { hash: format!("$hash of {}", password.len()), scram_keys })
     }
 
+    async fn has_password(&self, user: User, password: String) -> Result<bool, ChangeUnavailable> {
+        Ok(self.hash_password(password).await?.hash == user.password_hash)
+    }
+
     fn issue_token(&self) -> IssuedToken {
         IssuedToken { id: "t1".into(), plaintext: "rct_t1_secret".into(), secret_hash: [7; 32] }
     }
