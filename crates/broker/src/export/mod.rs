@@ -141,6 +141,8 @@ impl Exporter {
     #[must_use]
     pub fn plan(&self, record: &Record, source: Option<&str>, if_full: IfFull) -> Option<PlannedExports> {
         let Some(log) = &self.log else { return Some(PlannedExports { group: InboxGroup(0), exports: Vec::new() }) };
+        // New sinks take effect before new rules, so this order finds every sink of these rules.
+        let (rules, mut results) = (self.rules.load(), Vec::new());
         let (group, sinks, fields) = (log.group_of(&record.client_id), self.sinks.load(), RecordFields::new(record));
         let empty = Export {
             record: self.no_record.clone(),
@@ -150,7 +152,6 @@ impl Exporter {
         };
         // All `SELECT *` rules and the history share one copy.
         let (mut unchanged, mut exports) = (empty.clone(), Vec::new());
-        let (rules, mut results) = (self.rules.load(), Vec::new());
         for rule in rules.iter().filter(|rule| rule.statement.matches_topic(&record.message.topic)) {
             let output = rule.statement.evaluate(&fields);
             results.push((&rule.name, RuleResult::of(&output)));

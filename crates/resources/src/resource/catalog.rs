@@ -46,7 +46,8 @@ pub struct ResourceCatalog(Mutex<CatalogState>);
 struct CatalogState {
     /// The newest resources, from which a kind is compiled when it is first watched.
     resources: Resources,
-    watched: BTreeMap<TypeId, Box<dyn Recompile>>,
+    /// Ordered by [`ResourceKind::ACTIVATION_RANK`].
+    watched: BTreeMap<(u8, TypeId), Box<dyn Recompile>>,
     listeners: Vec<Box<dyn Fn() + Send>>,
 }
 
@@ -56,7 +57,7 @@ impl ResourceCatalog {
     pub fn watch<K: ResourceKind>(&self) -> CompiledResource<K> {
         let CatalogState { resources, watched, .. } = &mut *self.0.lock();
         let entry = watched
-            .entry(TypeId::of::<K>())
+            .entry((K::ACTIVATION_RANK, TypeId::of::<K>()))
             .or_insert_with(|| Box::new(Watched::<K> { revision: 0, compiled: CompiledResource::default() }));
         entry.recompile_if_changed(resources);
         let entry: &dyn Any = &**entry;

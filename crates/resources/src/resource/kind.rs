@@ -26,6 +26,8 @@ pub trait ResourceKind: 'static {
     const SECRET_FIELDS: &'static [&'static str] = &[];
     /// Text fields of which a part may be secret.
     const REDACTED_FIELDS: &'static [RedactedField] = &[];
+    /// When several kinds change at once, those with a lower rank take effect first on each node.
+    const ACTIVATION_RANK: u8 = 0;
 
     /// A JSON object without the fields `name`, `revision` and `warnings`. Its serialized form is stored, so defaults are
     /// filled in, and later releases must still be able to read it. It should reject unknown fields.

@@ -13,6 +13,8 @@ impl ResourceKind for RuleKind {
     const DESCRIPTION: &'static str = "Selects messages and events with an SQL statement, and sends them to sinks.";
     const COUNT_MAX: u32 = 100;
     const BODY_BYTES_MAX: usize = 32 << 10;
+    /// A rule drops the records for a sink that it cannot find.
+    const ACTIVATION_RANK: u8 = SinkKind::ACTIVATION_RANK + 1;
 
     type Body = RuleSettings;
     /// The enabled rules.

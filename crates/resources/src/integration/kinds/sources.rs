@@ -17,6 +17,8 @@ impl ResourceKind for SourceKind {
     const BODY_BYTES_MAX: usize = 64 << 10;
     const SECRET_FIELDS: &'static [&'static str] = &["password", "secret_key", "tls.key"];
     const REDACTED_FIELDS: &'static [RedactedField] = redaction::REDACTED_FIELDS;
+    /// After the rules, which must see a source's first messages.
+    const ACTIVATION_RANK: u8 = u8::MAX;
 
     type Body = SourceSettings;
     type Compiled = BTreeMap<Arc<str>, Arc<CompiledSource>>;
