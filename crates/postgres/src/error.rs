@@ -1,0 +1,67 @@
+//! The errors of connections and statements.
+
+use fallible_iterator::FallibleIterator as _;
+use postgres_protocol::message::backend::ErrorResponseBody;
+use std::io;
+
+/// An error may quote a value of any size.
+const FIELD_BYTES_MAX: usize = 400;
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Error {
+    /// A statement failed, and the connection still works.
+    #[error("{0}")]
+    Server(ServerError),
+    /// The connection failed or could not be opened. A statement that was sent may have taken effect.
+    #[error("{0}")]
+    Connection(String),
+    /// The statement may have taken effect.
+    #[error("the database did not respond in time")]
+    Timeout,
+    #[error("the response of the database is too large")]
+    TooLarge,
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Error::Connection(match error.kind() {
+            io::ErrorKind::UnexpectedEof => "the database closed the connection".to_owned(),
+            _ => format!("the connection to the database failed: {error}"),
+        })
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, thiserror::Error)]
+#[error("{message} (SQLSTATE {code})")]
+pub struct ServerError {
+    pub code: String,
+    pub message: String,
+    /// It may quote a row.
+    pub detail: String,
+    /// What the server was doing, such as reading a parameter.
+    pub context: Box<str>,
+    /// The function in the server's source that raised the error. Unlike the message, it is never translated.
+    pub routine: Box<str>,
+    /// The server closes the connection.
+    pub is_fatal: bool,
+}
+
+impl ServerError {
+    pub(crate) fn parse(body: &ErrorResponseBody) -> io::Result<Self> {
+        let (mut error, mut fields) = (ServerError::default(), body.fields());
+        while let Some(field) = fields.next()? {
+            let bytes = field.value_bytes();
+            let text = String::from_utf8_lossy(bytes.get(..FIELD_BYTES_MAX).unwrap_or(bytes));
+            match field.type_() {
+                b'C' => error.code = text.into(),
+                b'M' => error.message = text.into(),
+                b'D' => error.detail = text.into(),
+                b'W' => error.context = text.into(),
+                b'R' => error.routine = text.into(),
+                b'S' | b'V' => error.is_fatal |= matches!(&*text, "FATAL" | "PANIC"),
+                _ => {}
+            }
+        }
+        Ok(error)
+    }
+}

@@ -1,0 +1,126 @@
+//! Opens a connection: TCP, TLS and authentication.
+
+use crate::{
+    database_url::DatabaseUrl,
+    error::{Error, ServerError},
+    wire::{Socket, Wire},
+};
+use bytes::BytesMut;
+use postgres_protocol::{
+    authentication::{
+        md5_hash,
+        sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256},
+    },
+    message::{backend::Message, frontend},
+};
+use std::{io, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+use tokio_rustls::{
+    TlsConnector,
+    rustls::{ClientConfig, pki_types::ServerName},
+};
+
+const STARTUP_BYTES_MAX: usize = 64 << 10;
+const OTHER_PROTOCOL: &str = "the response is not from PostgreSQL; check the port";
+
+/// It has no `Debug`, because it holds a password.
+#[derive(Clone)]
+pub struct Config {
+    /// Only its address and database are used.
+    pub url: DatabaseUrl,
+    pub user: String,
+    pub password: Option<String>,
+    pub tls: Option<Arc<ClientConfig>>,
+    /// The setting for trusted certificate authorities, which errors name.
+    pub ca_option: &'static str,
+    pub connect_timeout: Duration,
+}
+
+fn failure(problem: impl Into<String>) -> Error {
+    Error::Connection(problem.into())
+}
+
+pub(crate) async fn open(config: &Config) -> Result<Wire, Error> {
+    let opened = timeout(config.connect_timeout, async {
+        let mut wire = Wire::new(dial(config).await?, STARTUP_BYTES_MAX);
+        log_in(&mut wire, config).await.map(|()| wire)
+    });
+    opened.await.unwrap_or(Err(Error::Timeout)).map_err(|error| {
+        let problem = match error {
+            Error::Timeout => format!("no response within {:?}; check the address", config.connect_timeout),
+            Error::TooLarge => OTHER_PROTOCOL.to_owned(),
+            other => other.to_string(),
+        };
+        failure(format!("cannot connect to {}: {problem}", config.url.address()))
+    })
+}
+
+async fn dial(config: &Config) -> Result<Box<dyn Socket>, Error> {
+    let connected = TcpStream::connect((config.url.host.as_str(), config.url.port)).await;
+    let mut socket = connected.map_err(|error| match error.kind() {
+        io::ErrorKind::ConnectionRefused => failure("connection refused; check the address and that the server runs"),
+        _ => failure(error.to_string()),
+    })?;
+    socket.set_nodelay(true)?;
+    let Some(tls) = &config.tls else { return Ok(Box::new(socket)) };
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    socket.write_all(&request).await?;
+    // Exactly one byte is read, so that no plain text can pass for a part of the encrypted stream.
+    match socket.read_u8().await? {
+        b'S' => {}
+        b'N' => return Err(failure("the server does not offer TLS; enable it, or end the URL with ?sslmode=disable")),
+        _ => return Err(failure(OTHER_PROTOCOL)),
+    }
+    let name = ServerName::try_from(config.url.host.clone()).map_err(|_| failure("invalid host name for TLS"))?;
+    let stream = TlsConnector::from(tls.clone()).connect(name, socket).await.map_err(|error| {
+        let (error, option) = (error.to_string(), config.ca_option);
+        if ["UnknownIssuer", "BadSignature", "CaUsedAsEndEntity"].iter().any(|cause| error.contains(cause)) {
+            return failure(format!("the server's certificate is not signed by a trusted authority; set {option}"));
+        }
+        failure(format!("the TLS handshake failed: {error}"))
+    })?;
+    Ok(Box::new(stream))
+}
+
+async fn log_in(wire: &mut Wire, config: &Config) -> Result<(), Error> {
+    let (user, database) = (config.user.as_str(), config.url.database.as_deref().unwrap_or(&config.user));
+    let parameters =
+        [("user", user), ("database", database), ("client_encoding", "UTF8"), ("application_name", "rollcall")];
+    frontend::startup_message(parameters, &mut wire.output)?;
+    let password = config.password.as_deref().map(str::as_bytes);
+    let password = || password.ok_or_else(|| failure("the server requires a password, and none is set"));
+    let mut scram: Option<ScramSha256> = None;
+    loop {
+        match (wire.receive(config.connect_timeout).await?, &mut scram) {
+            (Message::AuthenticationCleartextPassword, None) => {
+                frontend::password_message(password()?, &mut wire.output)?;
+            }
+            (Message::AuthenticationMd5Password(body), None) => {
+                let hash = md5_hash(user.as_bytes(), password()?, body.salt());
+                frontend::password_message(hash.as_bytes(), &mut wire.output)?;
+            }
+            (Message::AuthenticationSasl(_), None) => {
+                let exchange = scram.insert(ScramSha256::new(password()?, ChannelBinding::unsupported()));
+                frontend::sasl_initial_response(SCRAM_SHA_256, exchange.message(), &mut wire.output)?;
+            }
+            (Message::AuthenticationSaslContinue(body), Some(exchange)) => {
+                exchange.update(body.data())?;
+                frontend::sasl_response(exchange.message(), &mut wire.output)?;
+            }
+            (Message::AuthenticationSaslFinal(body), Some(exchange)) => {
+                exchange.finish(body.data())?;
+                scram = None;
+            }
+            (Message::ErrorResponse(body), _) => return Err(Error::Server(ServerError::parse(&body)?)),
+            (Message::ReadyForQuery(_), None) => return Ok(()),
+            (Message::AuthenticationOk | Message::BackendKeyData(_) | Message::ParameterStatus(_), None)
+            | (Message::NoticeResponse(_), _) => {}
+            _ => return Err(failure("unsupported authentication method; use scram-sha-256, md5, password or cert")),
+        }
+    }
+}
