@@ -4,6 +4,7 @@
 ADDRESS_FIELDS = {
     "http": ("url", lambda address: f"http://{address}/"),
     "mqtt": ("url", lambda address: f"mqtt://{address}"),
+    "postgres": ("url", lambda address: f"postgres://{address}/test"),
     "kafka": ("bootstrap_servers", lambda address: [address]),
     "rocketmq": ("endpoint", lambda address: address),
 }

@@ -106,6 +106,10 @@ pub(super) async fn run<T>(
             "no_status_rule",
             "no enabled rules send $events/client_connected or $events/client_disconnected to this sink",
         ),
+        IntegrationError::TargetUnavailable => Problem::unavailable(
+            "target_unavailable",
+            "the record may be written already; skip it when the database is available",
+        ),
         IntegrationError::ChangePending => crate::resources::problems::CHANGE_PENDING,
         IntegrationError::FormatNotAdopted => Problem::OLDER_MEMBERS,
         IntegrationError::Unavailable => {

@@ -26,6 +26,8 @@ pub enum IntegrationError {
     FormatNotAdopted,
     #[error("an earlier change of the sink is still in progress")]
     ChangePending,
+    #[error("the target cannot confirm that it lacks the record")]
+    TargetUnavailable,
 }
 
 /// A sink's state, summed over all inbox groups. `accepted` is the sum of all other counts of records.

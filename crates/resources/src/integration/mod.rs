@@ -28,7 +28,7 @@ pub use connector::{
     VIA_PROPERTY, transfer_timeout,
 };
 pub use credentials::{Secret, TlsSettings};
-pub use record::{DeadLetter, decode_deliverable, decode_record, encode_record, encode_undeliverable};
+pub use record::{DeadLetter, decode_deliverable, decode_record, encode_record, encode_undeliverable, is_rule_output};
 pub use record_fields::RecordFields;
 pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;

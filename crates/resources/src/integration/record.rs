@@ -1,6 +1,6 @@
 //! The stored form of records and dead letters. The enums are stored, so add variants only at the end.
 
-use rollcall_types::{EncodedRecord, Record};
+use rollcall_types::{EncodedRecord, Message, Record};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -64,6 +64,13 @@ pub fn decode_deliverable(encoded: &EncodedRecord) -> Result<Record, String> {
         Ok(Stored::DeadLetter(letter)) => Err(letter.into_owned().reason),
         Err(_) => Err("the stored record cannot be decoded".to_owned()),
     }
+}
+
+/// Returns true if a message has the properties that a rule gives to its JSON output. A publisher can set them too, so
+/// the broker clears them in the records for a sink that relies on this.
+#[must_use]
+pub fn is_rule_output(message: &Message) -> bool {
+    message.properties.utf8_payload && message.properties.content_type.as_deref() == Some("application/json")
 }
 
 fn encode(stored: &Stored<'_>, content_bytes: usize) -> EncodedRecord {

@@ -2,6 +2,7 @@
 
 use crate::RedactedField;
 use rollcall_contracts::Role;
+use rollcall_postgres::DatabaseUrl;
 use serde_json::{Map, Value};
 
 /// Stands for the path and query of a URL. It is invalid in a URL, so it cannot be stored by accident.
@@ -45,8 +46,6 @@ fn redact_pem(pem: &str) -> String {
 
 /// Returns the credentials to withhold if `body` has an address that `stored` does not have, or turns off TLS.
 pub(crate) fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, Value>) -> &'static [&'static str] {
-    // With a URL, the scheme decides about TLS.
-    let has_tls = |one: &Map<String, Value>| !one.contains_key("url") && one.get("tls").is_some_and(Value::is_object);
     let known = addresses(stored);
     // Turning on TLS for the same host reveals nothing.
     let is_known = |address: &String| known.contains(address) || known.contains(&address.replacen("s://", "://", 1));
@@ -56,8 +55,18 @@ pub(crate) fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, V
     if is_same_destination { &[] } else { TRANSMITTED_SECRETS }
 }
 
+/// Returns false for a URL whose scheme decides about TLS, because the scheme is part of the address.
+fn has_tls(body: &Map<String, Value>) -> bool {
+    let has_settings = body.get("tls").is_some_and(Value::is_object);
+    let Some(url) = body.get("url") else { return has_settings };
+    DatabaseUrl::parse(url.as_str().unwrap_or_default()).is_ok_and(|url| url.uses_tls(has_settings))
+}
+
 fn addresses(body: &Map<String, Value>) -> Vec<String> {
     let normalize = |address: &str| {
+        if let Ok(url) = DatabaseUrl::parse(address) {
+            return url.address();
+        }
         let origin = split_origin(address).0.to_ascii_lowercase();
         let default = DEFAULT_PORTS.iter().find(|(scheme, _)| origin.starts_with(*scheme));
         default.and_then(|(_, port)| origin.strip_suffix(*port)).unwrap_or(&origin).to_owned()

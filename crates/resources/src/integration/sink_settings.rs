@@ -1,9 +1,9 @@
 //! The settings that all types of sinks share.
 
 use super::{
-    HttpSinkSettings, KafkaSinkSettings, MqttSinkSettings, RecordFields, RequestParts, RocketMqSinkSettings,
-    TargetSettings, decode_target, kafka_topic_problem, request_template::RequestTemplate, rocketmq_topic_problem,
-    template::RecordTemplate,
+    HttpSinkSettings, KafkaSinkSettings, MqttSinkSettings, PostgresSinkSettings, RecordFields, RequestParts,
+    RocketMqSinkSettings, TargetSettings, decode_target, kafka_topic_problem, request_template::RequestTemplate,
+    rocketmq_topic_problem, template::RecordTemplate,
 };
 use crate::{InvalidResource, resource::derived_schema};
 use rollcall_types::{Message, Record, check_topic_name};
@@ -24,6 +24,7 @@ enum SinkType {
     Http,
     Kafka,
     Mqtt,
+    Postgres,
     Rocketmq,
 }
 
@@ -42,6 +43,7 @@ pub enum SinkTarget {
     Http(HttpSinkSettings),
     Kafka(KafkaSinkSettings),
     Mqtt(MqttSinkSettings),
+    Postgres(PostgresSinkSettings),
     RocketMq(RocketMqSinkSettings),
 }
 
@@ -144,6 +146,7 @@ impl SinkSettings {
             SinkType::Http => decode(&self.target, SinkTarget::Http),
             SinkType::Kafka => decode(&self.target, SinkTarget::Kafka),
             SinkType::Mqtt => decode(&self.target, SinkTarget::Mqtt),
+            SinkType::Postgres => decode(&self.target, SinkTarget::Postgres),
             SinkType::Rocketmq => decode(&self.target, SinkTarget::RocketMq),
         }
     }
@@ -163,7 +166,10 @@ impl SinkSettings {
             return Err(InvalidResource::new("batch_records", format_args!("must be from 1 to {BATCH_RECORDS_MAX}")));
         }
         let topic = match (self.kind, self.topic.as_deref()) {
-            (SinkType::Http, None) => None,
+            (SinkType::Http | SinkType::Postgres, None) => None,
+            (SinkType::Postgres, Some(_)) => {
+                return Err(InvalidResource::new("topic", "a PostgreSQL sink has no topic"));
+            }
             (SinkType::Http, Some(_)) => return Err(InvalidResource::new("topic", "an HTTP sink has no topic")),
             (SinkType::Mqtt, None) => Some("${topic}"),
             (_, None | Some("")) => return Err(InvalidResource::new("topic", "this field is required")),
@@ -174,6 +180,10 @@ impl SinkSettings {
             return Err(InvalidResource::new("topic", problem));
         }
         let request = if let SinkTarget::Http(http) = &target { Some(RequestTemplate::parse(http)) } else { None };
+        let value = self.value.as_deref().map(|text| RecordTemplate::parse("value", text)).transpose()?;
+        if let SinkTarget::Postgres(postgres) = &mut target {
+            postgres.has_json_template = value.as_ref().is_some_and(RecordTemplate::is_json);
+        }
         Ok(CompiledSink {
             request: request.filter(|template| template.variables().next().is_some()),
             target,
@@ -185,13 +195,13 @@ impl SinkSettings {
             via_users: self.via_users.clone(),
             topic,
             key: RecordTemplate::parse("key", &self.key)?,
-            value: self.value.as_deref().map(|text| RecordTemplate::parse("value", text)).transpose()?,
+            value,
         })
     }
 
     fn topic_problem(&self, topic: &str) -> Option<String> {
         match self.kind {
-            SinkType::Http => None,
+            SinkType::Http | SinkType::Postgres => None,
             SinkType::Kafka => kafka_topic_problem(topic).map(str::to_owned),
             SinkType::Mqtt => check_topic_name(topic).err().map(|error| error.to_string()),
             SinkType::Rocketmq => rocketmq_topic_problem(topic).map(str::to_owned),
@@ -203,6 +213,7 @@ impl SinkSettings {
             SinkType::Http => derived_schema::<HttpSinkSettings>(),
             SinkType::Kafka => derived_schema::<KafkaSinkSettings>(),
             SinkType::Mqtt => derived_schema::<MqttSinkSettings>(),
+            SinkType::Postgres => derived_schema::<PostgresSinkSettings>(),
             SinkType::Rocketmq => derived_schema::<RocketMqSinkSettings>(),
         })
     }

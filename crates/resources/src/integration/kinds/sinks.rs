@@ -15,6 +15,7 @@ use std::{collections::BTreeMap, sync::Arc};
 const QUEUE_FIELDS_FORMAT: u8 = 8;
 
 const VIA_USERS_FORMAT: u8 = 8;
+const POSTGRES_FORMAT: u8 = 8;
 
 /// A script that does not know the field must not widen the trust.
 fn complete_via_users(body: &mut Map<String, Value>, write: &ResourceWrite<'_>) {
@@ -32,7 +33,7 @@ impl ResourceKind for SinkKind {
     const PATH: &'static str = "sinks";
     const SINGULAR: &'static str = "sink";
     const DESCRIPTION: &'static str =
-        "Delivers the records that rules select to Kafka, RocketMQ, HTTP or another MQTT broker.";
+        "Delivers the records that rules select to PostgreSQL, Kafka, RocketMQ, HTTP or another MQTT broker.";
     const COUNT_MAX: u32 = 50;
     const BODY_BYTES_MAX: usize = 64 << 10;
     const SECRET_FIELDS: &'static [&'static str] = &["password", "secret_key", "token", "headers", "tls.key"];
@@ -68,6 +69,7 @@ impl ResourceKind for SinkKind {
             Ok(SinkTarget::Mqtt(mqtt)) if mqtt.has_bridge_fields() => BRIDGE_FORMAT,
             Ok(SinkTarget::Kafka(kafka)) if kafka.key_partitions.is_some() || kafka.tombstones => QUEUE_FIELDS_FORMAT,
             Ok(SinkTarget::RocketMq(rocketmq)) if rocketmq.batch_requests => QUEUE_FIELDS_FORMAT,
+            Ok(SinkTarget::Postgres(_)) => POSTGRES_FORMAT,
             _ if sink.via_users.is_some() => VIA_USERS_FORMAT,
             _ => RESOURCES_FORMAT,
         }

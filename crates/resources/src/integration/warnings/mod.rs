@@ -43,6 +43,7 @@ pub(crate) fn of_sink(name: &str, settings: &SinkSettings, stored: &ResourceSnap
         SinkTarget::Http(target) => target.warnings(),
         SinkTarget::Kafka(target) => target.warnings(),
         SinkTarget::Mqtt(target) => target.warnings(),
+        SinkTarget::Postgres(target) => target.warnings(),
         SinkTarget::RocketMq(target) => target.warnings(),
     };
     warnings.extend(literal_placeholders(&json!(settings)));
