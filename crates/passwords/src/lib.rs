@@ -4,11 +4,13 @@
 
 #![forbid(unsafe_code)]
 
+mod column;
 mod digest;
 mod error;
 mod hash;
 mod text;
 
+pub use column::HashFormat;
 pub use digest::{Digest, SaltPosition};
 pub use error::ForeignHashError;
 pub use hash::{ForeignHash, HashCost};

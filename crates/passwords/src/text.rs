@@ -11,7 +11,7 @@ const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
     .with_encode_padding(false)
     .with_decode_padding_mode(DecodePaddingMode::Indifferent)
     .with_decode_allow_trailing_bits(true);
-const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
+pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
 const BCRYPT_BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::BCRYPT, LENIENT);
 
 const BCRYPT_SALT_CHARACTERS: usize = 22;
@@ -88,10 +88,10 @@ fn argon2_scheme(costs: &str) -> Result<Scheme, ForeignHashError> {
     Ok(Scheme::Argon2id { memory_kib: number(memory_kib)?, passes: number(passes)?, lanes: number(lanes)? })
 }
 
-fn number(text: &str) -> Result<u32, ForeignHashError> {
+pub(crate) fn number(text: &str) -> Result<u32, ForeignHashError> {
     text.parse().map_err(|_| ForeignHashError::Malformed)
 }
 
-fn decode(engine: &GeneralPurpose, text: &str) -> Result<Vec<u8>, ForeignHashError> {
+pub(crate) fn decode(engine: &GeneralPurpose, text: &str) -> Result<Vec<u8>, ForeignHashError> {
     engine.decode(text).map_err(|_| ForeignHashError::Malformed)
 }

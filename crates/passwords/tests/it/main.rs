@@ -1,7 +1,7 @@
 //! Foreign hashes against the output of other tools, and the limits on what is accepted.
 #![allow(clippy::unwrap_used)]
 
-use rollcall_passwords::{Digest, ForeignHash, ForeignHashError, SaltPosition};
+use rollcall_passwords::{Digest, ForeignHash, ForeignHashError, HashFormat, SaltPosition};
 
 /// Hashes of [`PASSWORD`], written by `mosquitto_passwd` 2.0 and by Python's `hashlib`, `bcrypt` and `argon2-cffi`.
 const VECTORS: &str = include_str!("vectors.txt");
@@ -77,4 +77,17 @@ fn malformed_and_expensive_hashes_are_rejected_with_their_cause() {
     for (hex, expected) in [("abc", E::NotHexadecimal), ("+1", E::NotHexadecimal), ("", E::HashLength)] {
         assert_eq!(ForeignHash::pbkdf2(Digest::Sha256, 1, SALT, hex), Err(expected));
     }
+}
+
+/// `columns.txt` was written with Python's `hashlib`.
+#[test]
+fn database_columns_accept_only_their_password() {
+    let named = VECTORS.lines().filter_map(|line| Some(("auto", line.strip_prefix("text ")?)));
+    for (format, stored) in include_str!("columns.txt").lines().map(|line| line.split_once(' ').unwrap()).chain(named) {
+        let hashes = HashFormat::parse(format).unwrap().read(stored, SALT).unwrap();
+        let accepts = |password: &str| hashes.iter().any(|hash| hash.verify(password.as_bytes()));
+        assert!(accepts(PASSWORD) && !accepts("") && (stored == PASSWORD || !accepts(stored)), "{stored}");
+    }
+    assert!(HashFormat::Auto.read(PASSWORD, SALT).is_err() && HashFormat::Auto.read("", SALT).is_err());
+    assert_eq!([HashFormat::parse("pbkdf2"), HashFormat::parse("pbkdf2,md4,1")], [None, None]);
 }
