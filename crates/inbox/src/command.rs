@@ -328,6 +328,9 @@ pub enum InboxMaintenance {
     SetPatternRoutes(bool),
     /// Records that all nodes have applied the route changes up to this index. Added in storage format 8.
     RoutesConfirmed(LogIndex),
+    /// Replaces [`Attach::identity`], unless the session's last connection has a different epoch. Added in storage
+    /// format 8.
+    SetIdentity(ClientId, Epoch, Vec<u8>),
 }
 
 /// The filters of the subscriptions to suspend and to resume. Unknown filters are ignored.

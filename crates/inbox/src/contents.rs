@@ -51,6 +51,7 @@ impl Step {
                         | InboxMaintenance::SetUserLimits { .. }
                         | InboxMaintenance::SetPatternRoutes(_)
                         | InboxMaintenance::RoutesConfirmed(_)
+                        | InboxMaintenance::SetIdentity(..)
                 )
             }
         }

@@ -181,6 +181,9 @@ impl InboxState {
             InboxMaintenance::ChangeSuspensions(client_id, epoch, change) => {
                 return self.change_offline_suspensions(client_id, *epoch, change);
             }
+            InboxMaintenance::SetIdentity(client_id, epoch, identity) => {
+                return self.set_identity(client_id, *epoch, identity);
+            }
             InboxMaintenance::Restore(part) => return self.restore(part, place),
             InboxMaintenance::Spool(change) => return self.change_spool(change),
             InboxMaintenance::SetLimits(limits) => self.set_limits(*limits),

@@ -91,6 +91,9 @@ pub enum Operation {
     DeferrableClaimExcept { details: Box<ClaimDetails>, with_history: bool, exempt: Box<[Owner]> },
     /// Reports on the wills that the sender's claims trigger. Since format version 8.
     ReportWill(WillReport),
+    /// Replaces the authorization data of the pending will of this epoch, whether the client is connected or not. Any
+    /// node may propose it. Since format version 8.
+    ChangeWillOwner { client_id: ClientId, epoch: Epoch, will_owner: Vec<u8> },
 }
 
 /// What an incarnation reports about the wills that its claims trigger. The epoch is that of the will's connection.
@@ -118,6 +121,7 @@ impl Operation {
             | Operation::ChangeKeepAlive { .. }
             | Operation::ChangeSessionExpiry { .. }
             | Operation::ChangeWatches(_)
+            | Operation::ChangeWillOwner { .. }
             | Operation::ReportWill(_) => None,
         }
     }
@@ -132,6 +136,7 @@ impl Operation {
             Operation::SessionClaim(_) => 6,
             Operation::ClaimWithHistory { .. }
             | Operation::ChangeWatches(_)
+            | Operation::ChangeWillOwner { .. }
             | Operation::ReportWill(_)
             | Operation::DeferrableClaim(_)
             | Operation::DeferrableClaimWithHistory(_)

@@ -42,3 +42,11 @@ fn unconfirmed_and_reissued_wills_keep_their_bytes_and_survive_a_snapshot() {
         assert_eq!((bytes[0], &Partition::decode(bytes).unwrap()), (8, state));
     }
 }
+
+#[test]
+fn a_change_of_a_will_owner_keeps_its_bytes() {
+    let change =
+        Operation::ChangeWillOwner { client_id: minimal_claim().client_id, epoch: Epoch(3), will_owner: vec![7] };
+    assert_eq!(change.format_version(), 8);
+    hold_in(8, "will-owner-change", &[("operation", change)]);
+}

@@ -150,6 +150,7 @@ pub enum AuditAction {
     RetireDevices,
     /// Compares the passwords or secrets of a manifest with the stored ones.
     CompareSecrets,
+    RefreshLogins,
 }
 
 impl AuditAction {
@@ -177,6 +178,7 @@ impl AuditAction {
             AuditAction::ResyncSink => "resync_sink",
             AuditAction::CompareSecrets => "compare_secrets",
             AuditAction::RetireDevices => "retire_devices",
+            AuditAction::RefreshLogins => "refresh_logins",
         }
     }
 
@@ -193,6 +195,7 @@ impl AuditAction {
             | A::ReadDeviceKeys => RESOURCES_FORMAT,
             A::StartRebalance
             | A::CancelRebalance
+            | A::RefreshLogins
             | A::TestConnection
             | A::CompareSecrets
             | A::SkipRecord

@@ -123,6 +123,7 @@ fn audit_note_encoding_is_stable() {
     hold_in(2, "note-log-level", &[managed(("what a node logs", note(AuditAction::SetLogLevel, "n1", "info")))]);
     let actions = [("retry", AuditAction::RetryDeadLetters), ("delete", AuditAction::DeleteDeadLetters)];
     hold_in(7, "note-dead-letters", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
+    hold_in(8, "note-login-refresh", &[managed(("refresh", note(AuditAction::RefreshLogins, "", "")))]);
     let actions = [("start", AuditAction::StartRebalance), ("cancel", AuditAction::CancelRebalance)];
     hold_in(8, "note-rebalance", &actions.map(|(what, action)| managed((what, note(action, "", "")))));
     let actions =

@@ -8,7 +8,7 @@ use rollcall_presence::{
 };
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, NodeName, Owner,
-    PartitionId,
+    PartitionId, Will,
 };
 use std::{pin::Pin, sync::Arc, time::Instant};
 
@@ -97,6 +97,22 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// Returns the last recorded claim of a client id. Linearizable.
     async fn last_claim(&self, _client_id: ClientId) -> Result<Option<ClientSummary>, StatusError> {
         Err(StatusError::NotReady)
+    }
+
+    /// Returns the will of the client's connection, or the one that is scheduled after its disconnect. Linearizable.
+    async fn pending_will(&self, _client_id: ClientId) -> Result<Option<Will>, StatusError> {
+        Err(StatusError::NotReady)
+    }
+
+    /// Queues new authorization data for the pending will of this epoch, like [`Self::record_session_expiry`]. Fails
+    /// before storage format 8.
+    fn record_will_owner(
+        &self,
+        _client_id: &ClientId,
+        _epoch: Epoch,
+        _owner: Vec<u8>,
+    ) -> Result<RecordFuture, ClaimError> {
+        Err(ClaimError::NotServing)
     }
 
     /// Returns true if a will may be stored together with the identity of the client that set it. This is safe only if

@@ -194,4 +194,11 @@ impl InboxState {
             subscriptions: inbox.subscriptions.len() as u32,
         })
     }
+
+    pub(crate) fn set_identity(&mut self, client_id: &ClientId, epoch: Epoch, identity: &[u8]) -> Option<Outcome> {
+        let (slot, _) = self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch == epoch)?;
+        let inbox = self.stored.inboxes.get_mut(slot)?;
+        inbox.login = Login::new(inbox.login.username(), identity);
+        Some(Outcome::Done)
+    }
 }

@@ -87,3 +87,13 @@ fn a_subscription_that_is_added_as_suspended_matches_nothing_until_it_resumes() 
     world.publish(publish("t", "allowed", AtLeastOnce));
     assert_eq!(world.inbox("car"), "0:allowed");
 }
+
+#[test]
+fn only_the_identity_of_the_last_connection_is_replaced() {
+    let mut world = World::default();
+    world.subscriber("car", "t");
+    let set = |epoch| InboxMaintenance::SetIdentity(client("car"), Epoch(epoch), vec![7]);
+    assert_eq!([world.housekeep(set(2)), world.housekeep(set(1))], [Outcome::Stale, Outcome::Done]);
+    assert!(Step::Maintenance(set(1)).needs_format_8());
+    hold_in(8, "identity-log", &[("step", Step::Maintenance(set(1)))]);
+}

@@ -55,6 +55,9 @@ impl PartitionState {
                 true => Outcome::Changed,
                 false => Outcome::NotCurrent,
             },
+            Operation::ChangeWillOwner { client_id, epoch, will_owner } => self
+                .change_will_owner(&client_id, epoch, &will_owner)
+                .map_or(Outcome::NotCurrent, |()| Outcome::Changed),
             Operation::ChangeWatches(change) => {
                 self.watches.apply(owner, change);
                 Outcome::Changed
@@ -127,7 +130,10 @@ impl PartitionState {
             Operation::DeferrableClaimExcept { details, with_history, .. } => {
                 self.outcome_of_deferrable_retry(owner, number, details, *with_history)
             }
-            Operation::Release { .. } | Operation::Kick { .. } | Operation::ReportWill(_) => Outcome::NotCurrent,
+            Operation::Release { .. }
+            | Operation::Kick { .. }
+            | Operation::ReportWill(_)
+            | Operation::ChangeWillOwner { .. } => Outcome::NotCurrent,
             // A retried keep-alive change reports success if the claim is still active, because it was then also active
             // for the first attempt.
             Operation::ChangeKeepAlive { client_id, epoch, .. } => {

@@ -2,8 +2,10 @@
 //!
 //! `disconnect.rs` decides whether a disconnect triggers the will.
 
-use crate::{PartitionState, Transition, record::Presence, split_will_owner, will_schedule::ScheduledWill};
-use rollcall_types::{ClusterTime, Will};
+use crate::{
+    PartitionState, Transition, record::Presence, set_will_owner, split_will_owner, will_schedule::ScheduledWill,
+};
+use rollcall_types::{ClientId, ClusterTime, Epoch, Will};
 use serde::{Deserialize, Serialize};
 
 /// A client's will that has not been published or cancelled yet.
@@ -26,6 +28,18 @@ impl PartitionState {
         let due = record.will_due()?;
         let waiting = self.wills.by_due.get(&(due, record.epoch()))?;
         Some(PendingWill { will: as_given(&waiting.will), due: Some(due) })
+    }
+
+    /// Returns `None` if the connection with this epoch has no pending will.
+    pub(crate) fn change_will_owner(&mut self, client_id: &ClientId, epoch: Epoch, owner: &[u8]) -> Option<()> {
+        let record = self.records.get_mut(client_id.as_str()).filter(|record| record.epoch == epoch)?;
+        let will = match &mut record.presence {
+            Presence::Online { will, .. } | Presence::Returned { will, .. } => will.as_mut()?,
+            Presence::Offline { will_due, .. } => &mut self.wills.by_due.get_mut(&((*will_due)?, epoch))?.will,
+        };
+        will.message = split_will_owner(will).0;
+        set_will_owner(will, owner);
+        Some(())
     }
 
     /// Moves up to `limit` due wills to the feed, earliest first.

@@ -294,6 +294,7 @@ fn is_true(
         Operation::Release { client_id, .. }
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }
+        | Operation::ChangeWillOwner { client_id, .. }
         | Operation::ChangeSessionExpiry { client_id, .. } => client_id.as_str(),
         Operation::ChangeWatches(_) | Operation::ReportWill(_) => return *outcome == Outcome::Changed,
     };

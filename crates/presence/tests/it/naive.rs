@@ -133,7 +133,9 @@ impl Naive {
                     return if held.is_some() { Outcome::Changed } else { Outcome::NotCurrent };
                 }
                 Operation::Release { .. } | Operation::Kick { .. } => return Outcome::NotCurrent,
-                Operation::ReportWill(_) => unreachable!("the model reports no wills"),
+                Operation::ReportWill(_) | Operation::ChangeWillOwner { .. } => {
+                    unreachable!("the model reports no wills")
+                }
                 Operation::ChangeWatches(_) => return Outcome::Changed,
             };
             let mut held = self.online().filter(|claim| claim.details.client_id == details.client_id);
@@ -145,7 +147,7 @@ impl Naive {
         self.last_numbers.insert(owner, number);
         match operation {
             Operation::Claim(details) => self.claim(owner, number, *details, None),
-            Operation::ReportWill(_) => unreachable!("the model reports no wills"),
+            Operation::ReportWill(_) | Operation::ChangeWillOwner { .. } => unreachable!("the model reports no wills"),
             Operation::ChangeWatches(_) => Outcome::Changed,
             Operation::DeferrableClaim(_)
             | Operation::DeferrableClaimWithHistory(_)

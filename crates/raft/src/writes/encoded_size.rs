@@ -23,6 +23,9 @@ pub(crate) fn operation_bytes(operation: &Operation) -> usize {
         | Operation::Kick { client_id, .. }
         | Operation::ChangeKeepAlive { client_id, .. }
         | Operation::ChangeSessionExpiry { client_id, .. } => FIXED_BYTES + client_id.as_str().len(),
+        Operation::ChangeWillOwner { client_id, will_owner, .. } => {
+            FIXED_BYTES + client_id.as_str().len() + will_owner.len()
+        }
         Operation::ChangeWatches(WatchChange::Add(clients) | WatchChange::Remove(clients)) => {
             FIXED_BYTES + clients.iter().map(|id| size_of::<u32>() + id.as_str().len()).sum::<usize>()
         }

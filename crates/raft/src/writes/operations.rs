@@ -82,6 +82,7 @@ pub(crate) enum QueuedOperation {
         reply: oneshot::Sender<Result<bool, ClaimError>>,
     },
     Kick(ClientId, oneshot::Sender<Result<bool, ClaimError>>),
+    WillOwner(ClientId, Epoch, Vec<u8>, oneshot::Sender<Result<bool, ClaimError>>),
     Watches(WatchChange, oneshot::Sender<Result<bool, ClaimError>>),
     Will(WillReport, oneshot::Sender<Result<bool, ClaimError>>),
     KeepAlive {
@@ -315,6 +316,9 @@ fn to_operation(queued: &QueuedOperation, claim: ClaimOperation) -> Operation {
             Operation::Release { client_id: client_id.clone(), epoch: *epoch, reason: *reason }
         }
         QueuedOperation::Will(report, _) => Operation::ReportWill(report.clone()),
+        QueuedOperation::WillOwner(client_id, epoch, owner, _) => {
+            Operation::ChangeWillOwner { client_id: client_id.clone(), epoch: *epoch, will_owner: owner.clone() }
+        }
         QueuedOperation::Watches(change, _) => Operation::ChangeWatches(change.clone()),
         QueuedOperation::Kick(client_id, _) => Operation::Kick { client_id: client_id.clone(), epoch: None },
         QueuedOperation::KeepAlive { client_id, epoch, keep_alive_s, .. } => {
@@ -388,6 +392,7 @@ fn complete_operation(
         QueuedOperation::KeepAlive { reply, .. }
         | QueuedOperation::Watches(_, reply)
         | QueuedOperation::Will(_, reply)
+        | QueuedOperation::WillOwner(.., reply)
         | QueuedOperation::SessionExpiry { reply, .. } => {
             let _ = reply.send(match outcome {
                 Outcome::Refused(_) => Err(ClaimError::NotServing),
@@ -406,6 +411,7 @@ fn reject_not_serving(queued: QueuedOperation) {
         QueuedOperation::Kick(_, reply)
         | QueuedOperation::Watches(_, reply)
         | QueuedOperation::Will(_, reply)
+        | QueuedOperation::WillOwner(.., reply)
         | QueuedOperation::Release { reply, .. }
         | QueuedOperation::KeepAlive { reply, .. }
         | QueuedOperation::SessionExpiry { reply, .. } => {

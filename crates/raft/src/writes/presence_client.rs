@@ -29,7 +29,7 @@ use rollcall_presence::{
     WillReport,
 };
 use rollcall_types::{
-    ClientId, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId,
+    ClientId, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, Will,
 };
 use std::{
     collections::BTreeMap,
@@ -346,6 +346,25 @@ impl PresenceStore for PresenceClient {
             PartitionQueryResult::Client(client) => Ok(client.map(|(facts, _)| facts)),
             _ => Err(StatusError::NoQuorum),
         }
+    }
+
+    async fn pending_will(&self, client_id: ClientId) -> Result<Option<Will>, StatusError> {
+        match self.query(self.groups.partition_of(&client_id), PartitionQuery::Will(client_id)).await? {
+            PartitionQueryResult::Will(pending) => Ok(pending.map(|pending| pending.will)),
+            _ => Err(StatusError::NoQuorum),
+        }
+    }
+
+    fn record_will_owner(
+        &self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        owner: Vec<u8>,
+    ) -> Result<RecordFuture, ClaimError> {
+        if !self.groups.can_write_format(SCALE_OUT_FORMAT_VERSION) {
+            return Err(ClaimError::Unavailable);
+        }
+        self.submit(client_id, |reply| QueuedOperation::WillOwner(client_id.clone(), epoch, owner, reply))
     }
 
     fn stores_will_owners(&self) -> bool {
