@@ -39,3 +39,29 @@ pub struct AuthenticatorError {
     pub detail: String,
     pub age_s: u64,
 }
+
+/// Selects the logins to refresh. Without a field, it selects all.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GivenLoginRefresh {
+    /// Only the client with this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    /// Only the clients of this user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username: Option<String>,
+}
+
+/// The results of a refresh so far. Each connection and each offline session counts once.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct LoginRefresh {
+    pub id: String,
+    pub finished: bool,
+    pub unchanged: u64,
+    /// Clients that have new permissions.
+    pub changed: u64,
+    /// Clients whose credentials are no longer valid. Their connections are closed.
+    pub revoked: u64,
+    /// Offline sessions whose login cannot be repeated. They get their new permissions when they reconnect.
+    pub deferred: u64,
+}

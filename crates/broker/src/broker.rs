@@ -1,7 +1,7 @@
 //! Creates the broker's components and wires them together.
 
 use crate::{
-    access::AccessEnforcer,
+    access::{AccessEnforcer, refresh::LoginRefreshes},
     admin::{
         clients::ClientAdmin, data_plane::HttpDataPlane, diagnostics::ClientDiagnostics, interests::InterestQueries,
         peer_server::PeerServer,
@@ -212,7 +212,9 @@ impl Broker {
             &overload,
             &delivery,
         );
-        let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber);
+        let refreshes = LoginRefreshes::new(&resources, &access, &wills);
+        let clients =
+            ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber, refreshes);
         let interests = InterestQueries::new(&resources, &inboxes);
         let diagnostics = ClientDiagnostics::new(&resources, &inboxes, &sessions, &retained);
         let calls = Calls::new(&resources, &locator);

@@ -33,6 +33,7 @@ pub(crate) trait Permissions: Admission {
         let asked = PermissionRequest {
             qos: message.qos,
             retain: message.retain,
+            payload_bytes: message.payload.len(),
             ..PermissionRequest::publish(client_id, &message.topic, source)
         };
         !is_reserved(&message.topic) && self.is_action_allowed(account, &asked)

@@ -1,7 +1,7 @@
 //! Operator actions on one client, available from any node: close its connection, delete its session, and list or
 //! change its subscriptions.
 
-use crate::{ClaimError, StatusError};
+use crate::{ClaimError, LoginSelector, RefreshProgress, StatusError};
 use async_trait::async_trait;
 use rollcall_inbox::PersistentSession;
 use rollcall_types::{ClientId, Subscription};
@@ -43,6 +43,12 @@ pub trait ClientControl: Send + Sync + 'static {
 
     /// Returns up to `limit` persistent sessions after this client id. Fails if an inbox group does not respond.
     async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError>;
+
+    /// Starts a refresh of logins on all nodes, under a unique id. Returns `None` if too many are running.
+    async fn start_refresh(&self, id: u64, selector: LoginSelector) -> Option<RefreshProgress>;
+
+    /// Returns the progress on all nodes, or `None` if this node does not know the refresh.
+    async fn refresh_progress(&self, id: u64) -> Option<RefreshProgress>;
 }
 
 /// A page of persistent sessions, ordered by client id.

@@ -31,13 +31,16 @@ pub mod trace;
 pub use access::account::{Account, AccountOrigin, Role};
 pub use access::authenticator::{
     AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, ConfiguredAuthenticator,
-    PresentedCredentials, RejectionReason,
+    HashComparison, PasswordHashing, PresentedCredentials, RejectionReason,
 };
 pub use access::certificate::{ClientCertificate, FINGERPRINT_BYTES};
 pub use access::control::{AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken};
 pub use access::device_registry::{CertificateOutcome, DeviceRegistry, certificate_id};
 pub use access::enhanced::{AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator};
 pub use access::identities::{DEVICE_TOKEN_PREFIX, DeviceIdentities, IdentitiesUnavailable};
+pub use access::refresh::{
+    DATABASE_AUTHENTICATOR, LoginSelector, RefreshCounts, RefreshProgress, ReloadedLogin, SavedLogin,
+};
 pub use access::refusals::{
     REFUSAL_HISTORY_MAX, Refusal, RefusalDetail, RefusalQuery, RefusalRecord, RefusalSearchResult, Refusals,
     RefusedAction,

@@ -2,8 +2,8 @@
 
 use crate::{
     access::{
-        audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, policy_changes,
-        policy_import, tokens, user_deletion, user_import, user_list, users,
+        audit, authenticators, block_rules, certificate_authorities, certificates, explain, login_refresh, policies,
+        policy_changes, policy_import, tokens, user_deletion, user_import, user_list, users,
     },
     alarms, backup, clients, cluster, diagnostics, fleets, identities, integration, kicks, log_level, members,
     messaging::{device_call, interests, messages, retained, sessions, subscriptions, topic_counters, will},
@@ -152,6 +152,8 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         audit::list,
         refusals::list,
         authenticators::list,
+        login_refresh::start,
+        login_refresh::get,
         log_level::get,
         log_level::put,
         backup::take,

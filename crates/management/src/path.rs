@@ -48,6 +48,8 @@ pub(super) enum Endpoint {
     Sessions,
     Session(String),
     ClientKicks,
+    LoginRefreshes,
+    LoginRefresh(String),
     ClientSearch,
     SessionSearch,
     SubscriptionSearch,
@@ -293,6 +295,8 @@ pub(super) const ROUTES: &[Route] = &[
     route("audit", READ_METHODS, Role::Admin, |_, _| Endpoint::Audit),
     route("refusals", READ_METHODS, Role::Admin, |_, _| Endpoint::Refusals),
     route("authenticators", READ_METHODS, Role::Admin, |_, _| Endpoint::Authenticators),
+    route("login-refreshes", POST_METHODS, Role::Operator, |_, _| Endpoint::LoginRefreshes),
+    route("login-refreshes/{id}", READ_METHODS, Role::Admin, |id, _| Endpoint::LoginRefresh(id)),
     route("resource-kinds", READ_METHODS, Role::Admin, |_, _| Endpoint::ResourceKinds),
     // A backup contains password hashes, so reading it requires role `admin`.
     Route { read_role: Role::Admin, ..route("backup", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Backup) },

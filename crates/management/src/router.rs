@@ -226,6 +226,8 @@ impl Call<'_> {
             Endpoint::Audit => access::audit::list(call),
             Endpoint::Refusals => refusals::list(call).await,
             Endpoint::Authenticators => Ok(access::authenticators::list(call)),
+            Endpoint::LoginRefreshes => access::login_refresh::start(call, request).await,
+            Endpoint::LoginRefresh(id) => access::login_refresh::get(call, &id).await,
             Endpoint::ResourceKinds => resources::kinds(call),
             Endpoint::Resources(kind) => resources::respond(call, request, &method, &kind, None).await,
             Endpoint::Resource(kind, name) => resources::respond(call, request, &method, &kind, Some(&name)).await,

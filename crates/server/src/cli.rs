@@ -19,6 +19,7 @@ use rollcall_commands::management::{
     audit::AuditArguments,
     block_rules::BlockRulesCommand,
     fleets::{FleetsArguments, alerts::AlertsArguments},
+    logins::LoginsCommand,
     node_status::SettingsArguments,
     rebalance::RebalanceArguments,
     retained::RetainedCommand,
@@ -116,6 +117,9 @@ pub(crate) enum Command {
     /// Shows what any node rejected: wrong passwords, expired tokens, untrusted certificates, malformed or oversized
     /// packets, and denied publishes, subscriptions and wills. Repeated rejections of one device share a line.
     Refusals(RefusalsArguments),
+    /// Refresh the logins from PostgreSQL or an HTTP service.
+    #[command(subcommand)]
+    Logins(LoginsCommand),
     /// List the active alarms of all nodes, or their history.
     Alarms(AlarmsArguments),
     /// List the members of the cluster.

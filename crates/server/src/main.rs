@@ -71,6 +71,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Restore(arguments) => management::backup::restore(&arguments),
         Command::Drain(arguments) => management::drain(&arguments),
         Command::Rebalance(arguments) => management::rebalance::rebalance(&arguments),
+        Command::Logins(command) => management::logins::run(&command),
         Command::Refusals(arguments) => management::refusals::list(&arguments),
         Command::LogLevel(arguments) => management::log_level::log_level(&arguments),
         Command::Users(command) => management::users::run(&command),

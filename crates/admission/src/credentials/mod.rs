@@ -2,6 +2,7 @@
 
 pub(crate) mod api_token;
 pub(crate) mod basic;
+pub(crate) mod external_hashes;
 pub(crate) mod password;
 pub(crate) mod secret_proof;
 pub(crate) mod stored_passwords;

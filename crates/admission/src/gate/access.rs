@@ -51,6 +51,8 @@ impl Admission {
                 return with_verdict(false, "client_id_binding", None);
             }
         }
+        let refreshed = account.refreshed();
+        let account = refreshed.as_deref().unwrap_or(account);
         let request = AccessRequest {
             action: asked.action,
             resource: asked.resource,
@@ -61,7 +63,7 @@ impl Admission {
             qos: asked.qos,
             retain: asked.retain,
             superuser: account.superuser,
-            credential_rules: account.own_rules.as_deref(),
+            credential_rules: account.own_rules.as_deref().map(|rules| rules.for_payload(asked.payload_bytes)),
             certificate: account.certificate.as_deref(),
         };
         let decision = self.decide(policies, request, account);

@@ -50,6 +50,13 @@ impl Admission {
         self
     }
 
+    pub(crate) fn authenticator(&self, name: &str) -> Option<&Arc<dyn Authenticator>> {
+        self.chain.iter().find_map(|link| match &link.backend {
+            Backend::External(authenticator) if authenticator.name() == name => Some(authenticator),
+            _ => None,
+        })
+    }
+
     pub(crate) async fn run_chain(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
         let name = attempted_name(presented.username, presented.client_id);
         if presented.password.is_some_and(|password| password.starts_with(DEVICE_TOKEN_PREFIX.as_bytes())) {

@@ -9,6 +9,7 @@ use crate::{
     credentials::{
         api_token,
         basic::Credentials,
+        external_hashes::ExternalHashes,
         secret_proof,
         stored_passwords::{FastCheck, Login, StoredPasswords},
         upgrade::UpgradeQueue,
@@ -26,8 +27,9 @@ use crate::{
 use async_trait::async_trait;
 use rollcall_cluster::ClusterChange;
 use rollcall_contracts::{
-    Account, AccountOrigin, AuthError, AuthenticationResult, ConnectPermission, Explanation, LeaseGate,
-    PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket, Role, SourceAddress,
+    Account, AccountOrigin, AuthError, AuthenticationResult, AuthenticatorUnavailable, ConnectPermission, Explanation,
+    LeaseGate, PasswordHashing, PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket,
+    ReloadedLogin, Role, SavedLogin, SourceAddress,
 };
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
@@ -166,6 +168,12 @@ impl Admission {
         self.run_hashing(verify).await
     }
 
+    /// Lets an authenticator verify passwords on the threads that stored users use.
+    #[must_use]
+    pub fn password_hashing(&self) -> Arc<dyn PasswordHashing> {
+        Arc::new(ExternalHashes::new(Arc::clone(&self.passwords), Arc::clone(&self.pool)))
+    }
+
     /// Returns the number of entries in the credential cache.
     #[must_use]
     pub fn cached_credentials(&self) -> usize {
@@ -296,6 +304,10 @@ impl rollcall_contracts::Admission for Admission {
             return Ok(Arc::new(Account::new(username, Role::Client)));
         }
         self.run_chain(presented).await
+    }
+
+    async fn reload_login(&self, login: &SavedLogin) -> Result<ReloadedLogin, AuthenticatorUnavailable> {
+        self.authenticator(login.authenticator).ok_or(AuthenticatorUnavailable)?.reload(login).await
     }
 
     fn authenticate_bearer(&self, authorization: &[u8], source: SourceAddress) -> Result<Arc<Account>, AuthError> {

@@ -6,9 +6,12 @@
 //! message is checked instead.
 //! `access/offline.rs` checks the offline sessions in inboxes.
 
+pub(crate) mod logins;
 pub(crate) mod offline;
+pub(crate) mod refresh;
 
 use crate::{
+    access::logins::Logins,
     client_session::ClientSession,
     connection::{Connection, registry::Registry},
     diagnostics::{
@@ -47,6 +50,7 @@ pub struct AccessEnforcer {
     refusals: Arc<RefusalLog>,
     /// Wakes the task that checks the permissions of offline sessions.
     changed: Notify,
+    pub(crate) logins: Logins,
 }
 
 impl AccessEnforcer {
@@ -70,6 +74,7 @@ impl AccessEnforcer {
             sessions: sessions.clone(),
             refusals: resources.refusals.clone(),
             changed: Notify::default(),
+            logins: Logins::default(),
         })
     }
 
@@ -96,6 +101,15 @@ impl AccessEnforcer {
             }
         }
         self.limits.update_subscription_gauge();
+    }
+
+    /// Returns true if a login at a backend forbids a subscription of the inbox that it resumes. No refresh may have
+    /// reached the offline session, so its queue can hold messages from after the revocation.
+    pub(crate) fn has_lost_subscription(&self, session: &Arc<ClientSession>) -> bool {
+        session.identity().filter(|identity| identity.account.login.is_some()).is_some_and(|identity| {
+            let subscriptions = self.subscriptions.export(session);
+            subscriptions.iter().any(|one| !self.admission.allows_offline(&identity, &session.client_id, one))
+        })
     }
 
     /// Applies the block rules and policies to the new address of a connection that has migrated.
@@ -125,11 +139,16 @@ impl AccessEnforcer {
             }
             return;
         }
+        self.update_subscriptions(connection);
+    }
+
+    fn update_subscriptions(&self, connection: &Connection) {
+        let requester = Requester::of(connection, &*self.admission);
         // A check that overlaps an access change could undo the result of a newer check, so it runs again.
         loop {
-            let version = self.admission.access_version();
+            let version = connection.access_version(&*self.admission);
             self.recheck_subscriptions(connection, &requester);
-            if self.admission.access_version() == version {
+            if connection.access_version(&*self.admission) == version {
                 return;
             }
         }

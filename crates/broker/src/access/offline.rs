@@ -116,7 +116,7 @@ impl AccessEnforcer {
 
     /// Returns the commands that delete the session, or suspend and resume its subscriptions, according to this node's
     /// copy of the users and policies.
-    fn required_changes(
+    pub(super) fn required_changes(
         &self,
         log: &dyn InboxLog,
         session: &SessionView,

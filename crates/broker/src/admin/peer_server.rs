@@ -136,6 +136,9 @@ impl PeerServer {
                 let (interests, has_more) = self.interests.local_page(&prefix, &after, limit, with_members);
                 encode(&PeerReply::Interests { interests, has_more })
             }
+            PeerRequest::RefreshLogins(request) => encode(
+                &self.clients.refreshes.start_or_poll(*request).map_or(PeerReply::Unavailable, PeerReply::Refresh),
+            ),
             PeerRequest::CountTopics => encode(&PeerReply::TopicCounts(self.diagnostics.local_topic_counts())),
             PeerRequest::CountRouting => encode(&PeerReply::Routing(self.interests.routing.local_report().await)),
             PeerRequest::ListRefusals { text, limit } => {

@@ -48,15 +48,21 @@ enum StoredOrigin {
     StoredUser,
     External,
     ApiToken,
+    /// This variant and the next one were added in storage format 8.
+    Database,
+    Service,
 }
 
 impl SessionIdentity {
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self, has_format_8: bool) -> Vec<u8> {
         let account = &self.account;
         let rules = account.own_rules.as_deref();
         let stored = StoredIdentity {
             role: account.role,
-            origin: account.origin,
+            origin: match account.origin {
+                AccountOrigin::Database | AccountOrigin::Service if !has_format_8 => AccountOrigin::External,
+                origin => origin,
+            },
             superuser: account.superuser,
             source: self.source,
             own_rules: rules.filter(|rules| !rules.falls_through()).map(|rules| rules.subscription_policies().to_vec()),
@@ -100,6 +106,7 @@ impl SessionIdentity {
             revocable_certificate: None,
             expires_at_ms: None,
             device_properties: None,
+            login: None,
         };
         Some(SessionIdentity { account: Arc::new(account), source: stored.source })
     }
@@ -112,7 +119,7 @@ mod tests {
 
     fn is_stored_as(account: Account, bytes: &[u8]) {
         let identity = SessionIdentity { account: Arc::new(account), source: IpAddr::from([192, 0, 2, 7]) };
-        assert_eq!(identity.to_bytes(), bytes);
+        assert_eq!(identity.to_bytes(true), bytes);
         let read = SessionIdentity::from_bytes("ada", bytes).unwrap();
         assert_eq!((read.account, read.source), (identity.account, identity.source));
     }
@@ -164,6 +171,16 @@ mod tests {
         for (created_after, time) in [(None, Vec::new()), (Some(ClusterTime(300)), vec![0xac_u8, 2])] {
             let account = Account { own_rules: own_rules.clone(), created_after, ..Account::new("ada", Role::Client) };
             is_stored_as(account, &[without_rules, time.as_slice(), &[0xff; 10], rules].concat());
+        }
+    }
+
+    #[test]
+    fn the_backend_of_a_login_is_stored_only_from_format_8() {
+        for (origin, byte) in [(AccountOrigin::Database, 4), (AccountOrigin::Service, 5)] {
+            let account = Account { origin, ..Account::new("ada", Role::Client) };
+            is_stored_as(account.clone(), &[1, 0, byte, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
+            let identity = SessionIdentity { account: Arc::new(account), source: IpAddr::from([192, 0, 2, 7]) };
+            assert_eq!(identity.to_bytes(false), [1, 0, 2, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
         }
     }
 

@@ -55,6 +55,7 @@ impl Connector {
         }
         cancel_lookup_waits(connection);
         self.expiries.untrack(connection);
+        self.access.logins.keep_offline(connection);
         self.registry.unregister(connection);
         let end = Some(ConnectionEnd { at_ms: unix_ms(), reason: reason.name().to_owned() });
         self.closed.record(&connection.client_id, ConnectionRecord { end, ..connection.describe() });

@@ -311,7 +311,7 @@ impl GroupLink {
             epoch,
             session,
             username: request.username.clone(),
-            identity: request.identity.to_bytes(),
+            identity: request.identity.to_bytes(self.log.has_format_8()),
             expiry_s,
             expects_import: session == IMPORTED_SESSION_EPOCH,
         };

@@ -238,6 +238,7 @@ impl Connector {
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
         let capacity = self.overload.check(&request, from).await?;
         let access_version = self.admission.access_version();
+        let _unregistered = self.access.logins.begin();
         let login = Box::pin(self.authorizer.admit(&request, from, proved, rejection));
         let (account, _in_flight) = self.overload.authenticate(login).await.inspect_err(|refusal| {
             if matches!(refusal, ConnectRefusal::Busy | ConnectRefusal::RateExceeded) {
@@ -324,7 +325,9 @@ impl Connector {
         let session_present = goes_on && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
         // A persistent session in a node's memory could move to a node that does not check its messages.
         let checks_reads = match &session.inbox {
-            Some(link) => link.group.requires_read_checks.load(Ordering::SeqCst),
+            Some(link) => {
+                link.group.requires_read_checks.load(Ordering::SeqCst) || self.access.has_lost_subscription(&session)
+            }
             None => self.config.filter_at_delivery && is_clean,
         };
         let connection = Arc::new(

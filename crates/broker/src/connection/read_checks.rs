@@ -33,6 +33,11 @@ impl Connection {
                 .is_allowed_from(|source| admission.may_subscribe(&self.account, &self.client_id, filter, qos, source))
     }
 
+    /// Returns a value that changes whenever the client's permissions may have changed.
+    pub(crate) fn access_version(&self, admission: &dyn Admission) -> (u64, u64) {
+        (admission.access_version(), self.account.login.as_ref().map_or(0, |login| login.version()))
+    }
+
     /// Returns false, and counts the message as dropped, if messages are checked and this one is forbidden.
     pub(crate) fn passes_read_check(&self, topic: &str, qos: QoS) -> bool {
         let Some(ReadChecks { admission, .. }) = self.read_checks.as_deref() else { return true };

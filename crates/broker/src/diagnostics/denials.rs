@@ -76,7 +76,8 @@ impl<'a> Requester<'a> {
             return reserved_topic(action, code, topic);
         }
         let request = PermissionRequest::publish(self.client_id, topic, self.source);
-        let (explanation, from) = self.explain(&PermissionRequest { qos: *qos, retain: *retain, ..request });
+        let request = PermissionRequest { qos: *qos, retain: *retain, payload_bytes: message.payload.len(), ..request };
+        let (explanation, from) = self.explain(&request);
         let why = format!("not authorized: {} {attempt} {:?}{from}", verdict(&explanation), truncated(topic));
         with_rule(Denial::new(action, code, Some(topic), why), explanation)
     }

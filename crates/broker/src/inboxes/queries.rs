@@ -137,7 +137,11 @@ pub(crate) fn sessions_if_leader(
     page
 }
 
-async fn query_sessions(log: &dyn InboxLog, group: InboxGroup, query: Query) -> Result<Vec<SessionView>, ControlError> {
+pub(crate) async fn query_sessions(
+    log: &dyn InboxLog,
+    group: InboxGroup,
+    query: Query,
+) -> Result<Vec<SessionView>, ControlError> {
     match log.query(group, query).await {
         Ok((_, InboxQueryResponse::Sessions(sessions))) => Ok(sessions),
         _ => Err(StatusError::NoQuorum.into()),

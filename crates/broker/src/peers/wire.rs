@@ -4,8 +4,8 @@ use crate::{client_session::handover::ExportedSession, peers::call_batch::CallBa
 use bytes::Bytes;
 use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
-    ConnectionRecord, ConnectionTraffic, DelayedSubscriber, PacketFilter, PolicyImpact, Refusal, RefusalQuery,
-    RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
+    ConnectionRecord, ConnectionTraffic, DelayedSubscriber, LoginSelector, PacketFilter, PolicyImpact, RefreshProgress,
+    Refusal, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
 };
 use rollcall_inbox::{Audience, ClientBacklog, FoundSubscription, SubscriptionSearch};
 use rollcall_presence::ReplacedClaim;
@@ -172,6 +172,8 @@ pub(crate) enum PeerRequest {
     Calls(CallBatch),
     /// Settles which replica dispatches due wills to the shared subscriptions. Needs format 8.
     StandbyWills(PartitionId, Box<StandbyRequest>),
+    /// Starts the refresh unless the node knows it, and returns its progress. Needs format 8.
+    RefreshLogins(Box<RefreshRequest>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -191,6 +193,14 @@ pub(crate) struct StandbyReply {
     pub(crate) busy: Vec<FeedPosition>,
     /// The replying node has requested or taken no will after this position.
     pub(crate) contested_through: FeedPosition,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct RefreshRequest {
+    pub(crate) id: u64,
+    pub(crate) selector: LoginSelector,
+    /// The nodes that take part. Each refreshes the sessions that it served last, and the first one also the rest.
+    pub(crate) nodes: Vec<NodeId>,
 }
 
 /// Identifies the session to locate for a handover.
@@ -248,6 +258,7 @@ pub(crate) enum PeerReply {
     DelayedSubscribers(Matches<DelayedSubscriber>),
     Traffic(Option<ConnectionTraffic>),
     StandbyWills(StandbyReply),
+    Refresh(RefreshProgress),
 }
 
 /// The recipients on one node that a waiting source delays.

@@ -241,7 +241,7 @@ impl SubscribeHandler {
         user: &[(String, String)],
         requests: &[SubscribeRequest],
     ) -> SubscribeProgress {
-        let access_version = self.admission.access_version();
+        let access_version = connection.access_version(&*self.admission);
         let max =
             SubscriptionLimits { per_client: self.config.client_filters, total: self.limits.local_subscriptions_max() };
         let mut paths = PathChange::default();
@@ -279,7 +279,7 @@ impl SubscribeHandler {
         let written = self.write_subscriptions(connection, requests, &answers, paths);
         // If users or policies changed during this SUBSCRIBE, the resulting permission check may have missed the new
         // subscriptions, so check again.
-        if self.admission.access_version() != access_version {
+        if connection.access_version(&*self.admission) != access_version {
             self.access.recheck(connection);
             // The inbox write above may have overwritten a removal.
             for SubscribeRequest { subscription, .. } in requests {

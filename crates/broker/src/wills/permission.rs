@@ -14,7 +14,7 @@ use crate::{
 use rollcall_cluster::{CredentialRules, DecidedBy};
 use rollcall_contracts::{Account, PermissionRequest, RefusedAction};
 use rollcall_presence::{set_will_owner, split_will_owner};
-use rollcall_types::{ClientId, Message, Will};
+use rollcall_types::{ClientId, Epoch, Message, Will};
 use serde::{Deserialize, Serialize};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -31,25 +31,51 @@ struct WillOwner<'a> {
     identity: &'a [u8],
 }
 
+/// Follows the [`WillOwner`] if a refresh has denied the will. Added in storage format 8.
+const REVOKED: u8 = 1;
+
+fn is_revoked_by_refresh(owner: &[u8]) -> bool {
+    postcard::take_from_bytes::<WillOwner<'_>>(owner).is_ok_and(|(_, rest)| rest == [REVOKED])
+}
+
 impl Wills {
     /// Adds the owner's identity to the will of an authorized CONNECT, so that the will can be checked again when it is
     /// due.
     pub(crate) fn attach_owner(&self, mut will: Will, client_id: &ClientId, account: &Account, source: IpAddr) -> Will {
-        if !self.store.stores_will_owners() {
-            return will;
+        if self.store.stores_will_owners() {
+            let owner = self.encode_owner(&will.message, client_id, account, source);
+            set_will_owner(&mut will, &owner);
         }
-        let mut account = account.clone();
-        // The rules in a client's credentials never change, so store only whether they allow this will, not the
+        will
+    }
+
+    /// Stores refreshed permissions with the pending will of this epoch. Returns `None` if that is not confirmed.
+    pub(crate) async fn replace_owner(
+        &self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        identity: &SessionIdentity,
+    ) -> Option<()> {
+        let Some(will) = self.store.pending_will(client_id.clone()).await.ok()? else { return Some(()) };
+        let owner = self.encode_owner(&will.message, client_id, &identity.account, identity.source);
+        self.store.record_will_owner(client_id, epoch, owner).ok()?.await.ok().map(drop)
+    }
+
+    fn encode_owner(&self, message: &Message, client_id: &ClientId, account: &Account, source: IpAddr) -> Vec<u8> {
+        let (mut account, mut is_revoked) = (account.clone(), false);
+        // Only a refresh changes the rules in a client's credentials, so store their decision on this will, not the
         // rules themselves.
         if let Some(falls_through) = account.own_rules.as_deref().map(CredentialRules::falls_through) {
-            let Message { topic, qos, retain, .. } = &will.message;
             let request = PermissionRequest {
-                qos: *qos,
-                retain: *retain,
-                ..PermissionRequest::publish(client_id.as_str(), topic, source)
+                qos: message.qos,
+                retain: message.retain,
+                payload_bytes: message.payload.len(),
+                ..PermissionRequest::publish(client_id.as_str(), &message.topic, source)
             };
-            account.superuser |=
-                self.admission.explain(&account, &request).decided_by == DecidedBy::CredentialRules.name();
+            let decision = self.admission.explain(&account, &request);
+            if decision.decided_by == DecidedBy::CredentialRules.name() {
+                (account.superuser, is_revoked) = (decision.allowed, !decision.allowed);
+            }
             // An empty list keeps the default policy from allowing the will.
             account.own_rules = if falls_through { None } else { CredentialRules::compile(&[]).ok().map(Arc::new) };
         }
@@ -57,10 +83,11 @@ impl Wills {
         let owner = WillOwner {
             access_version: self.admission.access_version(),
             username: &identity.account.username,
-            identity: &identity.to_bytes(),
+            identity: &identity.to_bytes(false),
         };
-        set_will_owner(&mut will, &postcard::to_extend(&owner, Vec::new()).unwrap_or_default());
-        will
+        let mut bytes = postcard::to_extend(&owner, Vec::new()).unwrap_or_default();
+        bytes.extend(is_revoked.then_some(REVOKED));
+        bytes
     }
 
     /// Returns the message of a due will, unless its user was deleted or may no longer publish it. A will that was
@@ -74,7 +101,7 @@ impl Wills {
             // A lagging node must not apply rules that are older than those that allowed the will.
             let is_current = self.admission.access_version() >= access_version;
             let is_denied = is_current && !self.admission.may_publish(&account, client_id.as_str(), &message, source);
-            Some(is_denied || self.admission.is_deleted(&account))
+            Some(is_denied || is_revoked_by_refresh(&owner) || self.admission.is_deleted(&account))
         });
         (is_revoked != Some(true)).then_some(message)
     }
@@ -91,6 +118,7 @@ impl Wills {
     pub fn record_unauthorized(&self, client_id: &ClientId, will: &Will) {
         self.metrics.record_dropped(DropReason::NotAuthorized);
         let (message, owner) = split_will_owner(will);
+        let is_revoked = owner.as_deref().is_some_and(is_revoked_by_refresh);
         let Some(SessionIdentity { account, source }) = owner.and_then(|owner| {
             let WillOwner { username, identity, .. } = postcard::from_bytes(&owner).ok()?;
             SessionIdentity::from_bytes(username, identity)
@@ -101,6 +129,10 @@ impl Wills {
         let denial = match self.admission.is_deleted(&account) {
             true => {
                 Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), "the user was deleted".into())
+            }
+            false if is_revoked => {
+                let why = "not authorized: a refresh of the login removed the permission".into();
+                Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), why)
             }
             false => Requester { admission: &*self.admission, account: &account, client_id, source, migrated_to: None }
                 .will_denied(&message),

@@ -10,6 +10,8 @@ pub struct CredentialRules {
     pub(super) rules: Vec<Rule>,
     subscription_policies: Box<[Policy]>,
     falls_through: bool,
+    /// The rules that apply instead to payloads above a size.
+    for_larger: Option<Box<(usize, CredentialRules)>>,
 }
 
 impl CredentialRules {
@@ -20,13 +22,28 @@ impl CredentialRules {
         let rules = policies.iter().map(Rule::compile_with_literals).collect::<Result<_, _>>()?;
         let subscription_policies =
             policies.iter().filter(|policy| policy.actions.contains(&Action::Sub)).cloned().collect();
-        Ok(CredentialRules { rules, subscription_policies, falls_through: false })
+        Ok(CredentialRules { rules, subscription_policies, falls_through: false, for_larger: None })
     }
 
     /// Lets the default policy allow the topics that no rule matches. Otherwise it denies them, as for a token.
     #[must_use]
     pub fn with_fall_through(self) -> Self {
         CredentialRules { falls_through: true, ..self }
+    }
+
+    /// Lets `rules` decide on the messages with more than `payload_bytes`.
+    #[must_use]
+    pub fn with_rules_above(self, payload_bytes: usize, rules: CredentialRules) -> Self {
+        CredentialRules { for_larger: Some(Box::new((payload_bytes, rules))), ..self }
+    }
+
+    /// Returns the rules for a message of this size.
+    #[must_use]
+    pub fn for_payload(&self, payload_bytes: usize) -> &Self {
+        match self.for_larger.as_deref() {
+            Some((limit, rules)) if payload_bytes > *limit => rules.for_payload(payload_bytes),
+            _ => self,
+        }
     }
 
     /// Returns true if a request that no rule matches is decided as for a client without rules.

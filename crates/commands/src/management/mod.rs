@@ -18,6 +18,7 @@ pub mod integration;
 mod json_file;
 mod listing;
 pub mod log_level;
+pub mod logins;
 pub mod membership;
 pub mod node_status;
 pub mod policies;

@@ -1,6 +1,6 @@
 //! An authenticated user: its name, its role and the other attributes that came with its credentials.
 
-use crate::{ClientCertificate, FINGERPRINT_BYTES};
+use crate::{ClientCertificate, FINGERPRINT_BYTES, SavedLogin};
 use rollcall_cluster::{CertificateFields, CredentialRules};
 use rollcall_identities::Properties;
 use rollcall_types::ClusterTime;
@@ -26,13 +26,17 @@ pub enum AccountOrigin {
     Anonymous,
     /// A user stored in the cluster. Deleting the user closes its connections.
     StoredUser,
-    /// Authenticated by a certificate, a signed token or an HTTP service.
+    /// Authenticated by a certificate or a signed token.
     External,
     /// Authenticated by a management API token.
     ApiToken,
+    /// Authenticated by a database whose queries need only what a session stores, so any node can refresh it.
+    Database,
+    /// Authenticated by a backend that needs the client's credentials for a refresh.
+    Service,
 }
 
-/// An authenticated user. Contains no secrets.
+/// An authenticated user. Its `Debug` output contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Account {
     /// The user name, which is empty for an anonymous client.
@@ -61,6 +65,8 @@ pub struct Account {
     pub expires_at_ms: Option<u64>,
     /// Set if a device identity authenticated the client. These user properties are added to its messages.
     pub device_properties: Option<Properties>,
+    /// Set if a refresh can replace `superuser` and `own_rules`. Sessions do not store it.
+    pub login: Option<Arc<SavedLogin>>,
 }
 
 impl Account {
@@ -79,12 +85,19 @@ impl Account {
             revocable_certificate: None,
             expires_at_ms: None,
             device_properties: None,
+            login: None,
         }
     }
 
     #[must_use]
     pub fn stored_user(username: impl Into<String>, role: Role) -> Self {
         Account { origin: AccountOrigin::StoredUser, ..Account::new(username, role) }
+    }
+
+    /// Returns the account that replaces this one, if a refresh has changed the permissions since the login.
+    #[must_use]
+    pub fn refreshed(&self) -> Option<Arc<Account>> {
+        self.login.as_ref()?.refreshed()
     }
 
     /// Adds the fields of the client certificate, unless the user already has certificate fields.

@@ -3,7 +3,7 @@
 //! The `admission` crate orders the chain, throttles failed attempts and checks stored users. The `authenticators`
 //! crate implements this interface.
 
-use crate::{Account, ClientCertificate, RefusalDetail, SourceAddress};
+use crate::{Account, ClientCertificate, RefusalDetail, ReloadedLogin, SavedLogin, SourceAddress};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -143,7 +143,24 @@ pub trait Authenticator: Send + Sync + 'static {
         presented: &PresentedCredentials<'_>,
     ) -> Result<AuthenticationResult, AuthenticatorUnavailable>;
 
+    /// Returns the current permissions of a login that this authenticator has accepted and saved.
+    async fn reload(&self, _login: &SavedLogin) -> Result<ReloadedLogin, AuthenticatorUnavailable> {
+        Err(AuthenticatorUnavailable)
+    }
+
     fn health(&self) -> AuthenticatorHealth {
         AuthenticatorHealth::default()
     }
+}
+
+/// Computes a password hash, and returns true if it matches.
+pub type HashComparison = Box<dyn FnOnce() -> bool + Send>;
+
+/// Runs the expensive password hashes of an authenticator under the node's overload control.
+#[async_trait]
+pub trait PasswordHashing: Send + Sync + 'static {
+    /// Returns the result of `compare`, or `None` if the node is too busy. A match of the presented password with
+    /// `stored`, which is the hash and its salt, is cached.
+    async fn verify(&self, presented: &PresentedCredentials<'_>, stored: &str, compare: HashComparison)
+    -> Option<bool>;
 }

@@ -7,9 +7,10 @@ pub(crate) mod control;
 pub(crate) mod device_registry;
 pub(crate) mod enhanced;
 pub(crate) mod identities;
+pub(crate) mod refresh;
 pub(crate) mod refusals;
 
-use crate::{Account, AccountOrigin, PresentedCredentials};
+use crate::{Account, AccountOrigin, AuthenticatorUnavailable, PresentedCredentials, ReloadedLogin, SavedLogin};
 use async_trait::async_trait;
 use rollcall_cluster::{Action, Policy};
 use rollcall_types::{ClusterTime, QoS};
@@ -109,6 +110,8 @@ pub struct PermissionRequest<'a> {
     pub qos: QoS,
     /// RETAIN flag of the publish.
     pub retain: bool,
+    /// Payload size of the publish.
+    pub payload_bytes: usize,
     pub source: SourceAddress,
 }
 
@@ -121,6 +124,7 @@ impl<'a> PermissionRequest<'a> {
             resource: "",
             qos: QoS::AtMostOnce,
             retain: false,
+            payload_bytes: 0,
             source,
         }
     }
@@ -176,6 +180,11 @@ pub trait Admission: Send + Sync + 'static {
 
     /// Verifies the credentials of an MQTT CONNECT by trying the authenticators in order.
     async fn authenticate_mqtt(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError>;
+
+    /// Repeats a login at the authenticator that accepted it. A rejection does not count as a failed authentication.
+    async fn reload_login(&self, _login: &SavedLogin) -> Result<ReloadedLogin, AuthenticatorUnavailable> {
+        Err(AuthenticatorUnavailable)
+    }
 
     /// Checks whether the user may connect with this client id from this address. Without a client id, a connect rule
     /// that matches the user and address must allow it, and no earlier rule that applies to all client ids may deny it.

@@ -68,6 +68,7 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         resource: topic,
         qos,
         retain: given.retain,
+        payload_bytes: 0,
         source: given.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
     let explanation = call.deps.admission.explain(&account, &asked);

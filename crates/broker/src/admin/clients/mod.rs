@@ -7,6 +7,7 @@ pub(crate) mod keep_alive;
 mod suspensions;
 
 use crate::{
+    access::refresh::LoginRefreshes,
     client_session::ClientSession,
     connection::{Connection, registry::Registry},
     inboxes::Inboxes,
@@ -22,8 +23,8 @@ use crate::{
 };
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Admission, ClientControl, ControlError, LeaseGate, OwnerLinks, PersistentSession, PresenceStore, SessionPage,
-    SubscriptionState,
+    Admission, ClientControl, ControlError, LeaseGate, LoginSelector, OwnerLinks, PersistentSession, PresenceStore,
+    RefreshProgress, SessionPage, SubscriptionState,
 };
 use rollcall_inbox::{Operation, Outcome, SessionView};
 use rollcall_session::{CloseReason, ReasonCode, SubscribeResult};
@@ -70,6 +71,7 @@ pub struct ClientAdmin {
     sessions: Arc<Sessions>,
     subscriber: Arc<SubscribeHandler>,
     server_subscriber: Arc<ServerSubscriber>,
+    pub(super) refreshes: LoginRefreshes,
 }
 
 impl ClientAdmin {
@@ -80,6 +82,7 @@ impl ClientAdmin {
         sessions: &Arc<Sessions>,
         subscriber: &Arc<SubscribeHandler>,
         server_subscriber: &Arc<ServerSubscriber>,
+        refreshes: LoginRefreshes,
     ) -> Arc<Self> {
         Arc::new(ClientAdmin {
             store: resources.store.clone(),
@@ -94,6 +97,7 @@ impl ClientAdmin {
             sessions: sessions.clone(),
             subscriber: subscriber.clone(),
             server_subscriber: server_subscriber.clone(),
+            refreshes,
         })
     }
 
@@ -359,6 +363,14 @@ impl ClientControl for ClientAdmin {
 
     async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {
         self.inboxes.list_sessions(after, limit).await
+    }
+
+    async fn start_refresh(&self, id: u64, selector: LoginSelector) -> Option<RefreshProgress> {
+        self.refreshes.start(id, selector).await
+    }
+
+    async fn refresh_progress(&self, id: u64) -> Option<RefreshProgress> {
+        self.refreshes.progress(id).await
     }
 }
 

@@ -4,10 +4,10 @@ use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
     BroadcastSubscriptions, CallDenied, CallFailure, CallOutcome, ClientControl, ControlError, DataPlane, DeviceCall,
-    HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError, ListedMessage, PersistentSession,
-    PublishAccepted, PublishError, RetainError, RetainedCursor, RetainedListing, RetainedOrigin, RetainedPage,
-    RetainedPosition, RetainedReadError, RetainedStore, RoutingCounts, RoutingReport, SessionPage, SubscriptionState,
-    TopicSelection, filter_matches,
+    HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError, ListedMessage, LoginSelector,
+    PersistentSession, PublishAccepted, PublishError, RefreshProgress, RetainError, RetainedCursor, RetainedListing,
+    RetainedOrigin, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore, RoutingCounts, RoutingReport,
+    SessionPage, SubscriptionState, TopicSelection, filter_matches,
 };
 use rollcall_types::{ClientId, Message, NodeId, QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
@@ -101,6 +101,14 @@ impl ClientControl for Fake {
         self.0.note(Call::Unsubscribe(client_id.as_str().to_owned(), filter.to_owned()));
         self.let_go().await;
         *self.0.controlled.lock().unwrap()
+    }
+
+    async fn start_refresh(&self, _: u64, _: LoginSelector) -> Option<RefreshProgress> {
+        Some(RefreshProgress::default())
+    }
+
+    async fn refresh_progress(&self, _: u64) -> Option<RefreshProgress> {
+        Some(RefreshProgress::default())
     }
 }
 

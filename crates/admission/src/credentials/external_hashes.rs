@@ -1,0 +1,57 @@
+//! Verifies the password hashes that an authenticator reads from its backend, in the queue of all other logins.
+
+use crate::{
+    credentials::{
+        stored_passwords::StoredPasswords,
+        verified_cache::{CacheLookup, VerifiedCache, VerifiedCredential},
+    },
+    hashing::{pool::HashPool, queue::Class},
+};
+use async_trait::async_trait;
+use rollcall_contracts::{Account, HashComparison, PasswordHashing, PresentedCredentials, attempted_name};
+use std::sync::Arc;
+
+pub(crate) struct ExternalHashes {
+    passwords: Arc<StoredPasswords>,
+    pool: Arc<HashPool>,
+    /// The key includes the stored hash, so an entry never becomes wrong.
+    matches: Arc<VerifiedCache>,
+    /// The value of every entry. Only the keys matter.
+    entry: VerifiedCredential,
+}
+
+impl ExternalHashes {
+    pub(crate) fn new(passwords: Arc<StoredPasswords>, pool: Arc<HashPool>) -> Self {
+        let entry =
+            VerifiedCredential { account: Arc::new(Account::anonymous()), version: 0, password_hash: "".into() };
+        ExternalHashes { passwords, pool, matches: Arc::new(VerifiedCache::new()), entry }
+    }
+}
+
+#[async_trait]
+impl PasswordHashing for ExternalHashes {
+    async fn verify(
+        &self,
+        presented: &PresentedCredentials<'_>,
+        stored: &str,
+        compare: HashComparison,
+    ) -> Option<bool> {
+        let key = self.matches.credentials_key(stored, presented.password.unwrap_or_default());
+        let is_cached = move |matches: &VerifiedCache| matches!(matches.get(&key, 0), CacheLookup::Current(_));
+        if is_cached(&self.matches) {
+            return Some(true);
+        }
+        let name = attempted_name(presented.username, presented.client_id);
+        let has_failed = self.passwords.failures.has_failed_recently(presented.source, name);
+        let (matches, entry) = (Arc::clone(&self.matches), self.entry.clone());
+        // The job fills the cache, so that a client that gives up benefits at its next attempt.
+        let job = move || {
+            let is_match = is_cached(&matches) || compare();
+            if is_match {
+                matches.insert(key, entry);
+            }
+            is_match
+        };
+        self.pool.run(if has_failed { Class::Suspect } else { Class::Mqtt }, job).await
+    }
+}
