@@ -7,10 +7,10 @@
 
 use crate::{
     OutboundTls, SetupError, Template,
+    backend_queue::BackendQueue,
     http_grant::Grant,
     outbound::{self, RequestTimeouts},
 };
-use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use metrics::{Histogram, describe_histogram, histogram};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -19,28 +19,19 @@ use reqwest::{
     header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use rollcall_contracts::{
-    AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, PresentedCredentials,
+    Account, AccountOrigin, AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable,
+    PresentedCredentials, ReloadedLogin, SavedLogin,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::{
     fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::{Instant, timeout},
-};
+use tokio::time::Instant;
 
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
-/// The maximum number of clients that may wait because the limit on concurrent HTTP requests is reached.
-const WAITING_MAX: usize = 4096;
-/// No request starts after a longer wait, because devices typically wait only 10 s for CONNACK.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 const OVERLOADED: &str = "too many logins wait for the authentication service (auth.http.requests_max)";
 /// The prefix of headers created from MQTT user properties. It keeps clients from setting any other header.
 const PROPERTY_HEADER: &str = "mqtt-user-property-";
@@ -115,16 +106,10 @@ pub struct HttpAuthenticator {
     body: Vec<(String, Template)>,
     format: BodyFormat,
     user_properties: bool,
-    total_timeout: Duration,
     outage_policy: OutagePolicy,
     client: Client,
-    request_permits: Semaphore,
-    queue_permits: Semaphore,
-    /// The number of valid responses so far.
-    responses: AtomicU64,
+    queue: BackendQueue,
     request_duration: Histogram,
-    /// The error and time of the last request, if it failed.
-    last_error: ArcSwapOption<(ServiceError, Instant)>,
 }
 
 /// The JSON body of a 200 response.
@@ -145,6 +130,8 @@ enum ServiceDecision {
 
 /// The reason why the service is unavailable.
 type ServiceError = &'static str;
+/// A result, and the status of the response if there was one.
+type Checked = (AuthenticationResult, Option<u16>);
 
 impl fmt::Debug for HttpAuthenticator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -178,43 +165,37 @@ impl HttpAuthenticator {
             body,
             format: settings.format,
             user_properties: settings.user_properties,
-            total_timeout,
             outage_policy: settings.outage_policy,
             client: outbound::client(
                 &settings.tls,
                 RequestTimeouts { connect: settings.connect_timeout, total: total_timeout },
             )?,
-            request_permits: Semaphore::new(settings.requests_max.max(1)),
-            queue_permits: Semaphore::new(WAITING_MAX),
-            responses: AtomicU64::new(0),
+            queue: BackendQueue::new(settings.requests_max, total_timeout),
             request_duration: histogram!(REQUEST_SECONDS),
-            last_error: ArcSwapOption::empty(),
         })
     }
 
-    /// Returns `None` if the service responds, but not fast enough for all waiting clients.
-    async fn acquire_permit(&self) -> Result<Option<SemaphorePermit<'_>>, ServiceError> {
-        let Ok(_waiting) = self.queue_permits.try_acquire() else {
-            return if self.last_error.load().is_none() {
-                Ok(None)
-            } else {
-                Err("too many clients are waiting for the service")
-            };
-        };
-        let responses = self.responses.load(Ordering::Relaxed);
-        match timeout(self.total_timeout.min(QUEUE_TIMEOUT), self.request_permits.acquire()).await {
-            Ok(permit) => permit.map(Some).map_err(|_| "the request queue is closed"),
-            Err(_) if self.responses.load(Ordering::Relaxed) > responses => Ok(None),
-            Err(_) => Err("too many requests are in flight"),
+    /// Calls the service, and records the duration and the health.
+    async fn check(&self, presented: &PresentedCredentials<'_>) -> Result<Checked, ServiceError> {
+        let began = Instant::now();
+        let checked = self.call_service(presented).await;
+        self.request_duration.record(began.elapsed());
+        match &checked {
+            Ok(_) => self.queue.clear_error(),
+            Err(fault) => {
+                self.queue.record_error(fault);
+                tracing::warn!(fault = *fault, "the HTTP authenticator is unavailable");
+            }
         }
+        checked
     }
 
-    async fn call_service(&self, presented: &PresentedCredentials<'_>) -> Result<AuthenticationResult, ServiceError> {
+    async fn call_service(&self, presented: &PresentedCredentials<'_>) -> Result<Checked, ServiceError> {
         // Reject a client whose values cannot be encoded in a request.
-        let Some(request) = self.build_request(presented) else { return Ok(AuthenticationResult::Refused) };
-        let Some(_permit) = self.acquire_permit().await? else {
+        let Some(request) = self.build_request(presented) else { return Ok((AuthenticationResult::Refused, None)) };
+        let Some(_permit) = self.queue.acquire().await? else {
             return match self.outage_policy {
-                OutagePolicy::Refuse => Ok(presented.busy(OVERLOADED)),
+                OutagePolicy::Refuse => Ok((presented.busy(OVERLOADED), None)),
                 OutagePolicy::Ignore => Err(OVERLOADED),
             };
         };
@@ -223,9 +204,10 @@ impl HttpAuthenticator {
             error if error.is_connect() => "cannot connect to the service",
             _ => "the connection was interrupted",
         })?;
+        let status = response.status().as_u16();
         let result = parse_response(response, presented).await?;
-        self.responses.fetch_add(1, Ordering::Relaxed);
-        Ok(result)
+        self.queue.record_response();
+        Ok((result, Some(status)))
     }
 
     fn build_request(&self, presented: &PresentedCredentials<'_>) -> Option<reqwest::Request> {
@@ -306,27 +288,33 @@ impl Authenticator for HttpAuthenticator {
         &self,
         presented: &PresentedCredentials<'_>,
     ) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
-        let began = Instant::now();
-        let answer = self.call_service(presented).await;
-        self.request_duration.record(began.elapsed());
-        match &answer {
-            Ok(_) if self.last_error.load().is_none() => {}
-            Ok(_) => self.last_error.store(None),
-            Err(fault) => self.last_error.store(Some(Arc::new((*fault, Instant::now())))),
-        }
-        answer.or_else(|fault| {
-            tracing::warn!(fault, "the HTTP authenticator is unavailable");
-            match self.outage_policy {
-                OutagePolicy::Refuse => Err(AuthenticatorUnavailable),
-                OutagePolicy::Ignore => Ok(AuthenticationResult::NotApplicable),
+        match self.check(presented).await {
+            Ok((AuthenticationResult::Accepted(account), _)) => {
+                let user_properties = if self.user_properties { presented.user_properties } else { &[] };
+                let needed = PresentedCredentials { user_properties, ..*presented };
+                let login = Some(Arc::new(SavedLogin::new(self.name(), &needed, None)));
+                let account = Account { origin: AccountOrigin::Service, login, ..Arc::unwrap_or_clone(account) };
+                Ok(AuthenticationResult::Accepted(Arc::new(account)))
             }
-        })
+            Ok((result, _)) => Ok(result),
+            Err(_) if self.outage_policy == OutagePolicy::Ignore => Ok(AuthenticationResult::NotApplicable),
+            Err(_) => Err(AuthenticatorUnavailable),
+        }
+    }
+
+    async fn reload(&self, login: &SavedLogin) -> Result<ReloadedLogin, AuthenticatorUnavailable> {
+        match self.check(&login.credentials()).await {
+            Ok((AuthenticationResult::Accepted(account), _)) => Ok(ReloadedLogin::Valid(account)),
+            // Another status, such as 404 or 429, may come from a proxy in front of a service that is down.
+            Ok((_, Some(200 | 401 | 403))) => {
+                Ok(ReloadedLogin::Revoked("the authentication service no longer accepts the login".to_owned()))
+            }
+            _ => Err(AuthenticatorUnavailable),
+        }
     }
 
     fn health(&self) -> AuthenticatorHealth {
-        let last_error = self.last_error.load();
-        let last_error = last_error.as_ref().map(|last_error| (last_error.0.to_owned(), last_error.1.elapsed()));
-        AuthenticatorHealth { last_error, ..AuthenticatorHealth::default() }
+        self.queue.health()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Authenticators for JWTs, device tokens, an external HTTP service and client certificates. The `admission` crate tries them in
-//! order.
+//! Authenticators for JWTs, device tokens, PostgreSQL, an external HTTP service and client certificates. The `admission`
+//! crate tries them in order.
 //!
 //! That crate also handles the limit on failed authentications and the users stored in the cluster. The `node` crate
 //! builds each authenticator's settings from the configuration.
@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod backend_queue;
 mod claims;
 mod device_secret;
 mod device_token;
@@ -18,6 +19,7 @@ mod http;
 mod http_grant;
 mod jwt;
 mod outbound;
+mod postgres;
 mod template;
 mod verifying_keys;
 mod x509;
@@ -30,6 +32,7 @@ pub use fetched_keys::{FetchedKeys, JwksSettings};
 pub use http::{BodyFormat, HttpAuthenticator, HttpMethod, HttpSettings, OutagePolicy};
 pub use jwt::{Jwt, KeySource};
 pub use outbound::OutboundTls;
+pub use postgres::{LoginDatabase, PostgresAuthenticator, PostgresSettings, TableLayout};
 pub use template::{Template, TemplateError};
 pub use verifying_keys::{HmacSecretEncoding, VerifyingKeys};
 pub use x509::{DevicePolicy, IdentitySource, X509};

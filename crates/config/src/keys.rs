@@ -53,7 +53,7 @@ const U63: ValueKind = ValueKind::Integer(i64::MAX as u64);
 const ROLE: ValueKind = ValueKind::Choice(&["admin", "operator", "viewer", "client"]);
 const STRATEGY: ValueKind = ValueKind::Choice(&["round_robin", "random", "hash_of_client"]);
 const AUTHENTICATORS: ValueKind =
-    ValueKind::ChoiceList(&["users", "jwt", "jwks", "scram", "http", "x509", "device_secret"]);
+    ValueKind::ChoiceList(&["users", "jwt", "jwks", "scram", "http", "x509", "device_secret", "postgres"]);
 const TOKEN_FROM: ValueKind = ValueKind::Choice(&["password", "username"]);
 const EFFECT: ValueKind = ValueKind::Choice(&["allow", "deny"]);
 
@@ -210,6 +210,20 @@ key("limits.pending_calls", U32, "Maximum pending calls to devices per node, cou
     key("auth.http.requests_max", ValueKind::Integer(1_000), "Maximum requests in flight, 1 to 1000; further requests are queued."),
     key("auth.http.when_down", ValueKind::Choice(&["refuse", "ignore"]), "What happens if the service returns 5xx or an invalid response, times out or is unreachable: reject the client with a retryable code, or try the next authenticator."),
 
+    key("auth.postgres.url", ValueKind::Text, "`postgres://USER@HOST[:PORT]/DATABASE`. TLS is required and verified, except on loopback or with `?sslmode=disable`."),
+    key("auth.postgres.password", ValueKind::Secret, "Password of the database user."),
+    key("auth.postgres.password_file", ValueKind::Path, "File that contains the password, in place of auth.postgres.password. It is read for each new connection."),
+    key("auth.postgres.ca_file", ValueKind::Path, "As in auth.jwks."),
+    key("auth.postgres.cert_file", ValueKind::Path, "PEM file with a client certificate for the database."),
+    key("auth.postgres.key_file", ValueKind::Path, "PEM file with the key of that certificate."),
+    key("auth.postgres.layout", ValueKind::Choice(&["emqx5", "emqx4", "vernemq", "go_auth"]), "The broker whose tables the database has. It selects the default queries, and how placeholders and rows are read."),
+    key("auth.postgres.login_query", ValueKind::Text, "Query for a client's password hash. If empty, the layout's default."),
+    key("auth.postgres.superuser_query", ValueKind::Text, "Query that returns true or a positive number for a superuser. If empty, the login query's column `is_superuser` decides."),
+    key("auth.postgres.acl_query", ValueKind::Text, "Query for a client's permissions, or `none`. If empty, the layout's default."),
+    key("auth.postgres.password_hash", ValueKind::Text, "Format of the stored passwords: `auto`, `plain`, or a form such as `salt,sha256` or `pbkdf2,sha256,4096`."),
+    key("auth.postgres.deny_unmatched", ValueKind::Boolean, "Whether to deny the topics that no row of an EMQX layout matches. Otherwise the policies decide them."),
+    key("auth.postgres.connections_max", ValueKind::Integer(1_000), "Maximum database connections per node, 1 to 1000; further logins are queued."),
+    key("auth.postgres.timeout_s", ValueKind::Integer(30), "Timeout for the queries of a login, including the connect, 1 to 30."),
     key("auth.x509.username_from", ValueKind::Choice(&["common_name", "distinguished_name", "alternative_name"]), "Which part of a client's certificate is the user name."),
     key("auth.x509.devices", ValueKind::Choice(&["any", "registered", "just_in_time", "just_in_time_active"]), "Which certificates are accepted. `any`: all signed by a CA of the listener, unless revoked or inactive. `registered`: those registered and active in the management API. `just_in_time` also registers unknown certificates of a registered CA at their first connect, pending activation; `just_in_time_active` activates them immediately."),
 

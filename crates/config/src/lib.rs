@@ -48,5 +48,6 @@ pub use sections::cluster::{ClusterConfig, MeshTls};
 pub use sections::integration::IntegrationConfig;
 pub use sections::listeners::{ListenerTls, ListenersConfig};
 pub use sections::node::{NodeConfig, Profile};
+pub use sections::postgres::{PostgresAuthConfig, PostgresLayout};
 pub use sections::telemetry::{LogFormat, TelemetryConfig};
 pub use show::ConfigEntry;

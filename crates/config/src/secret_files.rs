@@ -15,6 +15,8 @@ pub(crate) fn read_files(config: &mut Config, admin_password_file: Option<&Path>
     }
     let jwt = &mut config.auth.jwt;
     fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
+    let (postgres, key) = (&mut config.auth.postgres, "auth.postgres.password");
+    fill_from_file(&mut postgres.password, postgres.password_file.as_deref(), key, &format!("{key}_file"))?;
     let admin = &mut config.auth.admin_password;
     fill_from_file(admin, admin_password_file, "ROLLCALL_ADMIN_PASSWORD", "ROLLCALL_ADMIN_PASSWORD_FILE")
 }

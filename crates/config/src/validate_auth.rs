@@ -12,10 +12,10 @@ use crate::{
 use std::collections::BTreeSet;
 
 const JWKS_REFRESH_S_RANGE: (u32, u32) = (60, 1_000);
-/// Allowed range of the HTTP authenticator's connect and read timeouts.
-const HTTP_TIMEOUT_S_RANGE: (u32, u32) = (1, 30);
-/// Allowed range of `auth.http.requests_max`.
-const HTTP_REQUESTS_RANGE: (u32, u32) = (1, 1_000);
+/// Allowed range of the timeouts of the HTTP and PostgreSQL authenticators.
+const TIMEOUT_S_RANGE: (u32, u32) = (1, 30);
+/// Allowed range of `auth.http.requests_max` and `auth.postgres.connections_max`.
+const REQUESTS_RANGE: (u32, u32) = (1, 1_000);
 
 impl Validator {
     pub(crate) fn check_authenticators(&mut self, auth: &AuthConfig, listeners: &ListenersConfig) {
@@ -40,10 +40,16 @@ impl Validator {
                  client_ca_file or client_ca_registered in [[listeners.tls]]",
             );
         }
+        if seen.contains(&Authenticator::Postgres) {
+            self.check_range("auth.postgres.timeout_s", auth.postgres.timeout_s, TIMEOUT_S_RANGE);
+            self.check_range("auth.postgres.connections_max", auth.postgres.connections_max, REQUESTS_RANGE);
+        } else if !auth.postgres.url.reveal().is_empty() {
+            self.add_warning("auth.postgres.url has no effect; add \"postgres\" to auth.authenticators");
+        }
         if seen.contains(&Authenticator::Http) {
-            self.check_range("auth.http.connect_timeout_s", auth.http.connect_timeout_s, HTTP_TIMEOUT_S_RANGE);
-            self.check_range("auth.http.read_timeout_s", auth.http.read_timeout_s, HTTP_TIMEOUT_S_RANGE);
-            self.check_range("auth.http.requests_max", auth.http.requests_max, HTTP_REQUESTS_RANGE);
+            self.check_range("auth.http.connect_timeout_s", auth.http.connect_timeout_s, TIMEOUT_S_RANGE);
+            self.check_range("auth.http.read_timeout_s", auth.http.read_timeout_s, TIMEOUT_S_RANGE);
+            self.check_range("auth.http.requests_max", auth.http.requests_max, REQUESTS_RANGE);
             if let Some(rest) = auth.http.url.reveal().strip_prefix("http://") {
                 let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
                 let host = host

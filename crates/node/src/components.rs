@@ -113,9 +113,10 @@ impl Components {
 
         let accounts = Arc::new(ReplicatedAccounts::new(replication.clone(), settings::allow_by_default(config)));
         let (devices, device_events) = ReplicatedDevices::new(replication.clone(), config.node.name.clone());
-        let (chain, shown) = authenticators.into_chain(&config.auth, &devices, replication.identities().clone());
         let secrets = config.cluster.secrets().map(str::to_owned).collect();
         let admission = Admission::new(settings::admission(config), accounts.clone());
+        let (chain, shown) =
+            authenticators.into_chain(&config.auth, &admission, &devices, replication.identities().clone());
         let admission = Arc::new(admission.with_chain(chain).with_cluster_secrets(secrets).with_lease(gate.clone()));
         maintenance.spawn(PasswordReplicator::new(config, admission.clone(), replication.clone()).run());
 

@@ -3,6 +3,7 @@
 use crate::{
     secret::Secret,
     sections::authenticators::{Authenticator, DeviceSecretConfig, HttpAuthConfig, JwksConfig, JwtConfig, X509Config},
+    sections::postgres::PostgresAuthConfig,
 };
 use rollcall_cluster::Role;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,7 @@ pub struct AuthConfig {
     pub jwt: JwtConfig,
     pub jwks: JwksConfig,
     pub http: HttpAuthConfig,
+    pub postgres: PostgresAuthConfig,
     pub x509: X509Config,
     pub device_secret: DeviceSecretConfig,
     /// Whether a request that matches no policy is allowed or denied.
@@ -56,6 +58,7 @@ impl Default for AuthConfig {
             jwt: JwtConfig::default(),
             jwks: JwksConfig::default(),
             http: HttpAuthConfig::default(),
+            postgres: PostgresAuthConfig::default(),
             x509: X509Config::default(),
             device_secret: DeviceSecretConfig::default(),
             policy_default_effect: PolicyEffect::Deny,

@@ -23,6 +23,8 @@ pub enum Authenticator {
     X509,
     /// Verifies tokens that are signed with a key of a device identity.
     DeviceSecret,
+    /// Queries tables in PostgreSQL.
+    Postgres,
 }
 
 impl Authenticator {
@@ -32,7 +34,7 @@ impl Authenticator {
         match self {
             Authenticator::Users | Authenticator::Scram => "password",
             Authenticator::Jwt | Authenticator::Jwks | Authenticator::DeviceSecret => "token",
-            Authenticator::Http => "service",
+            Authenticator::Http | Authenticator::Postgres => "service",
             Authenticator::X509 => "certificate",
         }
     }
@@ -48,6 +50,7 @@ impl Authenticator {
             Authenticator::Http => "http",
             Authenticator::X509 => "x509",
             Authenticator::DeviceSecret => "device_secret",
+            Authenticator::Postgres => "postgres",
         }
     }
 }

@@ -7,4 +7,5 @@ pub(crate) mod cluster;
 pub(crate) mod integration;
 pub(crate) mod listeners;
 pub(crate) mod node;
+pub(crate) mod postgres;
 pub(crate) mod telemetry;

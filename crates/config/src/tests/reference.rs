@@ -65,6 +65,9 @@ fn everything_set() -> Config {
     (config.limits.client_queue_messages, config.limits.client_queue_bytes) = (Some(1), Some(1));
     config.auth.jwks.ca_file = path();
     config.auth.http.ca_file = path();
+    let postgres = &mut config.auth.postgres;
+    (postgres.password, postgres.password_file) = (Some(Secret::new("x")), path());
+    (postgres.ca_file, postgres.cert_file, postgres.key_file) = (path(), path(), path());
     config.auth.bootstrap_users = vec![BootstrapUser {
         username: String::new(),
         password: Some(Secret::new("x")),

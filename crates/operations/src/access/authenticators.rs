@@ -8,13 +8,15 @@ use crate::{access::devices::ReplicatedDevices, errors::StartError};
 use rollcall_admission::{Admission, ChainEntry, ScramSha256};
 use rollcall_authenticators::{
     BodyFormat, ClaimRules, DevicePolicy, DeviceSecret, DeviceUsername, FetchedKeys, HmacSecretEncoding,
-    HttpAuthenticator, HttpMethod, HttpSettings, IdentitySource, JwksSettings, Jwt, KeySource, OutagePolicy,
-    OutboundTls, SetupError, TokenField, VerifyingKeys, X509,
+    HttpAuthenticator, HttpMethod, HttpSettings, IdentitySource, JwksSettings, Jwt, KeySource, LoginDatabase,
+    OutagePolicy, OutboundTls, PostgresAuthenticator, PostgresSettings, SetupError, TableLayout, TokenField,
+    VerifyingKeys, X509,
 };
 use rollcall_cluster::CertificateState;
 use rollcall_config::{
     self as config, AuthConfig, DeviceSecretConfig, DeviceUsernameFrom, HttpAuthConfig, HttpBodyFormat, HttpWhenDown,
-    JwksConfig, JwtAlgorithm, JwtConfig, SecretPair, TokenFrom, UsernameFrom, X509Config, X509Devices,
+    JwksConfig, JwtAlgorithm, JwtConfig, PostgresAuthConfig, PostgresLayout, SecretPair, TokenFrom, UsernameFrom,
+    X509Config, X509Devices,
 };
 use rollcall_contracts::{
     Authenticator, ConfiguredAuthenticator, DeviceIdentities, DeviceRegistry, EnhancedAuthenticator,
@@ -39,6 +41,7 @@ pub fn enhanced_methods(
 pub struct Authenticators {
     /// One entry per configured authenticator; `None` for those that need the cluster state.
     prebuilt: Vec<Option<Arc<dyn Authenticator>>>,
+    database: Option<LoginDatabase>,
     /// Key sets that a background task must refresh.
     pub remote_key_sets: Vec<Arc<FetchedKeys>>,
 }
@@ -55,6 +58,10 @@ impl Authenticators {
                 | config::Authenticator::DeviceSecret => None,
                 config::Authenticator::Jwt => Some(Arc::new(with_section_name("auth.jwt", build_jwt(&auth.jwt))?)),
                 config::Authenticator::Http => Some(Arc::new(with_section_name("auth.http", build_http(&auth.http))?)),
+                config::Authenticator::Postgres => {
+                    all.database = Some(with_section_name("auth.postgres", build_database(&auth.postgres))?);
+                    None
+                }
                 config::Authenticator::Jwks => {
                     Some(Arc::new(with_section_name("auth.jwks", all.build_jwks(&auth.jwks))?))
                 }
@@ -67,8 +74,9 @@ impl Authenticators {
     /// Returns the authenticator chain in configured order, and the list for the management API, which also includes
     /// SCRAM.
     pub fn into_chain(
-        self,
+        mut self,
         auth: &AuthConfig,
+        admission: &Admission,
         devices: &Arc<ReplicatedDevices>,
         identities: Arc<dyn DeviceIdentities>,
     ) -> (Vec<ChainEntry>, Vec<ConfiguredAuthenticator>) {
@@ -79,6 +87,10 @@ impl Authenticators {
                 config::Authenticator::DeviceSecret => {
                     Some(Arc::new(build_device_secret(&auth.device_secret, identities.clone())) as _)
                 }
+                config::Authenticator::Postgres => self.database.take().map(|database| {
+                    Arc::new(PostgresAuthenticator::new(database, admission.password_hashing()))
+                        as Arc<dyn Authenticator>
+                }),
                 _ => read,
             };
             shown.push(ConfiguredAuthenticator {
@@ -183,6 +195,31 @@ fn build_http(http: &HttpAuthConfig) -> Result<HttpAuthenticator, SectionError> 
     Ok(HttpAuthenticator::new(&settings)?)
 }
 
+fn build_database(config: &PostgresAuthConfig) -> Result<LoginDatabase, SectionError> {
+    let config = config.clone();
+    Ok(LoginDatabase::new(PostgresSettings {
+        url: config.url.reveal().to_owned(),
+        password: config.password.map(|password| password.reveal().to_owned()),
+        password_file: config.password_file,
+        ca_file: config.ca_file,
+        cert_file: config.cert_file,
+        key_file: config.key_file,
+        layout: match config.layout {
+            PostgresLayout::Emqx5 => TableLayout::Emqx5,
+            PostgresLayout::Emqx4 => TableLayout::Emqx4,
+            PostgresLayout::Vernemq => TableLayout::Vernemq,
+            PostgresLayout::GoAuth => TableLayout::GoAuth,
+        },
+        login_query: config.login_query,
+        superuser_query: config.superuser_query,
+        acl_query: config.acl_query,
+        password_hash: config.password_hash,
+        deny_unmatched: config.deny_unmatched,
+        connections_max: config.connections_max as usize,
+        timeout: Duration::from_secs(config.timeout_s.into()),
+    })?)
+}
+
 fn build_x509(x509: &X509Config, devices: &Arc<ReplicatedDevices>) -> X509 {
     let identity = match x509.username_from {
         UsernameFrom::CommonName => IdentitySource::CommonName,
@@ -260,6 +297,7 @@ mod tests {
             (Authenticator::Jwt, "[auth.jwt]: set secret"),
             (Authenticator::Jwks, "[auth.jwks]: set exactly one of url"),
             (Authenticator::Http, "[auth.http]: set url"),
+            (Authenticator::Postgres, "[auth.postgres]: set url"),
         ] {
             let problem = problem(|auth| auth.authenticators.push(named));
             assert!(problem.contains(says), "{problem}");

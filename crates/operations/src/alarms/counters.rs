@@ -60,7 +60,10 @@ fn alarm(metric: Metric, label: &str, Streak { began, last_increase, count }: &S
                 "CPU for password hashes is short; known devices need none with auth.password_verifiers \
                  and a cluster.secret of at least 16 bytes"
             }
-            _ => "the authentication service is too slow; scale it, or raise auth.http.requests_max",
+            _ => {
+                "the authentication service is too slow; scale it, or raise auth.http.requests_max; for PostgreSQL \
+                 logins, `rollcall refusals` shows whether queries or password hashes are the limit"
+            }
         };
         return Some(Alarm::about(
             AlarmKind::Overloaded,

@@ -1,0 +1,228 @@
+//! The connection pool and the queries of the PostgreSQL authenticator.
+
+use super::{
+    TableLayout,
+    permissions::Permissions,
+    query::{Field, Query},
+    row::{LoginError, Row, is_true, rows},
+    topics::Topics,
+};
+use crate::{SetupError, backend_queue::BackendQueue};
+use metrics::{Histogram, describe_histogram, histogram};
+use rollcall_contracts::{Account, PresentedCredentials, Role};
+use rollcall_outbound_tls::ClientTls;
+use rollcall_passwords::HashFormat;
+use rollcall_postgres::{Config, DatabaseUrl, Error, Pool, Rows, Statement};
+use std::{path::PathBuf, sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+const QUERY_SECONDS: &str = "rollcall_postgres_authenticator_seconds";
+const OVERLOADED: &str = "too many logins wait for the database (auth.postgres.connections_max)";
+/// Mosquitto's numbers for read, write and subscribe access.
+const GO_AUTH_ACCESS: [u8; 3] = [1, 2, 4];
+
+/// The keys of `[auth.postgres]`.
+#[derive(Clone)]
+pub struct PostgresSettings {
+    pub url: String,
+    pub password: Option<String>,
+    /// The files are read for each new connection, so they can be rotated.
+    pub password_file: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
+    pub cert_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
+    pub layout: TableLayout,
+    /// An empty query is the layout's default, and `none` is no query.
+    pub login_query: String,
+    pub superuser_query: String,
+    pub acl_query: String,
+    pub password_hash: String,
+    pub deny_unmatched: bool,
+    pub connections_max: usize,
+    pub timeout: Duration,
+}
+
+impl PostgresSettings {
+    fn connection(&self) -> Result<Config, String> {
+        if self.url.is_empty() {
+            return Err("set url, such as postgres://rollcall@db.example/mqtt".to_owned());
+        }
+        let url = DatabaseUrl::parse(&self.url).map_err(|error| format!("url: {error}"))?;
+        let user = url.user.clone().ok_or("url must name the user, as in postgres://rollcall@db.example/mqtt")?;
+        let password = match &self.password_file {
+            Some(path) => {
+                Some(rollcall_text_files::read_secret_file(path).map_err(|error| format!("password_file: {error}"))?)
+            }
+            None => self.password.clone().or_else(|| url.password.clone()),
+        };
+        let read = |path: &Option<PathBuf>| {
+            path.as_ref()
+                .map(|path| std::fs::read(path).map_err(|error| format!("{}: {error}", path.display())))
+                .transpose()
+        };
+        let (authorities, certificate, key) = (read(&self.ca_file)?, read(&self.cert_file)?, read(&self.key_file)?);
+        if certificate.is_some() != key.is_some() {
+            return Err("set both cert_file and key_file, or neither".to_owned());
+        }
+        let uses_tls = url.uses_tls(authorities.is_some() || certificate.is_some());
+        let tls = uses_tls.then(|| ClientTls::new(authorities.as_deref(), certificate.as_deref().zip(key.as_deref())));
+        let tls = tls.transpose().map_err(|error| error.to_string())?.map(|tls| Arc::new(tls.config));
+        Ok(Config { url, user, password, tls, ca_option: "auth.postgres.ca_file", connect_timeout: self.timeout })
+    }
+
+    fn query(&self, key: &str, text: &str, default: Option<&str>) -> Result<Option<Query>, SetupError> {
+        let text = match text.trim() {
+            "" => default,
+            "none" => None,
+            text => Some(text),
+        };
+        text.map(|text| Query::parse(text, self.layout).map_err(|error| SetupError(format!("{key}: {error}"))))
+            .transpose()
+    }
+}
+
+/// A database with logins. It connects on demand, so a node starts while the database is down.
+pub struct LoginDatabase {
+    pub(super) layout: TableLayout,
+    pub(super) hash_format: HashFormat,
+    pub(super) queue: BackendQueue,
+    login: Query,
+    superuser: Option<Query>,
+    acl: Option<Query>,
+    denies_unmatched: bool,
+    pool: Pool,
+    timeout: Duration,
+    duration: Histogram,
+}
+
+/// The results of all queries for one client.
+pub(super) struct ClientRows {
+    pub(super) login: Rows,
+    superuser: Option<Rows>,
+    acl: Vec<Rows>,
+}
+
+impl LoginDatabase {
+    /// Validates the settings. The metrics recorder must already be installed.
+    pub fn new(settings: PostgresSettings) -> Result<Self, SetupError> {
+        describe_histogram!(QUERY_SECONDS, "duration of the PostgreSQL queries of a login, including queueing");
+        settings.connection().map_err(SetupError)?;
+        let (layout, connections_max) = (settings.layout, settings.connections_max);
+        let hash_format = HashFormat::parse(&settings.password_hash).ok_or_else(|| {
+            SetupError(format!(
+                "password_hash {:?} is not supported; use \"auto\", \"plain\", or a form such as \"salt,sha256\" or \
+                 \"pbkdf2,sha256,4096\" with md5, sha, sha224, sha256, sha384 or sha512",
+                settings.password_hash
+            ))
+        })?;
+        let login = settings.query("login_query", &settings.login_query, Some(layout.login_query()))?;
+        let acl = settings.query("acl_query", &settings.acl_query, layout.acl_query())?;
+        let only_allows = layout == TableLayout::Vernemq || (layout == TableLayout::GoAuth && acl.is_some());
+        Ok(LoginDatabase {
+            layout,
+            hash_format,
+            queue: BackendQueue::new(connections_max, settings.timeout),
+            login: login.ok_or_else(|| SetupError::new("login_query cannot be none"))?,
+            superuser: settings.query("superuser_query", &settings.superuser_query, None)?,
+            acl,
+            denies_unmatched: settings.deny_unmatched || only_allows,
+            timeout: settings.timeout,
+            duration: histogram!(QUERY_SECONDS),
+            pool: Pool::new(connections_max, move || settings.connection()),
+        })
+    }
+
+    pub(super) fn uses(&self, field: Field) -> bool {
+        self.login.uses(field) || self.superuser.iter().chain(&self.acl).any(|query| query.uses(field))
+    }
+
+    /// Returns false for a client without credentials, unless the login query can find it by another value.
+    pub(super) fn applies_to(&self, presented: &PresentedCredentials<'_>) -> bool {
+        presented.username.is_some() || presented.password.is_some() || !self.login.uses(Field::Username)
+    }
+
+    /// Runs all queries in one round trip.
+    pub(super) async fn load(&self, presented: &PresentedCredentials<'_>) -> Result<ClientRows, LoginError> {
+        let mut statements = vec![self.login.bind(presented, 0)];
+        statements.extend(self.superuser.as_ref().map(|query| query.bind(presented, 0)));
+        match &self.acl {
+            Some(acl) if acl.uses(Field::Access) => {
+                statements.extend(GO_AUTH_ACCESS.map(|access| acl.bind(presented, access)))
+            }
+            Some(acl) => statements.push(acl.bind(presented, 0)),
+            None => {}
+        }
+        let mut results = self.run(&statements).await?.into_iter();
+        let is_complete = results.len() == statements.len();
+        let login = results.next().filter(|_| is_complete);
+        let login = login.ok_or_else(|| LoginError::Unavailable("a query returned no result".to_owned()))?;
+        Ok(ClientRows {
+            login,
+            superuser: self.superuser.as_ref().and_then(|_| results.next()),
+            acl: results.collect(),
+        })
+    }
+
+    /// Checks a password with pgcrypto, as VerneMQ does.
+    pub(super) async fn crypt_matches(&self, password: &[u8], stored: &str) -> Result<bool, LoginError> {
+        let values = vec![String::from_utf8(password.to_vec()).ok(), Some(stored.to_owned())];
+        let results = self.run(&[Statement::new("SELECT crypt($1, $2) = $2", values)]).await?;
+        Ok(results.first().is_some_and(first_is_true))
+    }
+
+    async fn run(&self, statements: &[Statement]) -> Result<Vec<Rows>, LoginError> {
+        let began = Instant::now();
+        let permit = self.queue.acquire().await;
+        let permit = permit.map_err(|_| LoginError::Unavailable("the database does not respond".to_owned()))?;
+        let _permit = permit.ok_or(LoginError::Busy(OVERLOADED))?;
+        let results = self.pool.query(statements, self.timeout).await;
+        self.duration.record(began.elapsed());
+        results.inspect(|_| self.queue.record_response()).map_err(|error| match error {
+            // The message of a data exception quotes the value, which may be a password.
+            Error::Server(error) if error.code.starts_with("22") => {
+                LoginError::Invalid(format!("a value does not fit its type in a query (SQLSTATE {})", error.code))
+            }
+            Error::TooLarge => LoginError::Invalid("the queries return too many rows".to_owned()),
+            error => LoginError::Unavailable(error.to_string()),
+        })
+    }
+
+    /// Returns the account for the login row that the password matched.
+    pub(super) fn account(
+        &self,
+        presented: &PresentedCredentials<'_>,
+        found: &ClientRows,
+        login: Row<'_>,
+    ) -> Result<Account, LoginError> {
+        let username = presented.username.unwrap_or_default();
+        let account = Account::new(username, Role::Client);
+        if found.superuser.as_ref().map_or_else(|| is_true(login.optional("is_superuser")), first_is_true) {
+            return Ok(Account { superuser: true, ..account });
+        }
+        // In the other two layouts, a placeholder is always one topic level.
+        let spans_levels = matches!(self.layout, TableLayout::Emqx5 | TableLayout::GoAuth);
+        let (by_username, by_client_id) = (self.login.uses(Field::Username), self.login.uses(Field::ClientId));
+        let mut permissions = Permissions::new(Topics {
+            layout: self.layout,
+            username,
+            client_id: presented.client_id,
+            // A query with both values may need only one of them to match.
+            is_username_checked: spans_levels && by_username && !by_client_id,
+            is_client_id_checked: spans_levels && by_client_id && !by_username,
+        });
+        match (self.layout, found.acl.as_slice()) {
+            (TableLayout::Vernemq, []) => permissions.read_vernemq(login),
+            (_, []) => Ok(()),
+            (TableLayout::Vernemq, [acl, ..]) => rows(acl).try_for_each(|row| permissions.read_vernemq(row)),
+            (TableLayout::Emqx5, [acl, ..]) => permissions.read_emqx5(acl),
+            (TableLayout::Emqx4, [acl, ..]) => permissions.read_emqx4(acl),
+            (TableLayout::GoAuth, [read, write, subscribe]) => permissions.read_go_auth([read, write, subscribe]),
+            (TableLayout::GoAuth, [acl, ..]) => permissions.read_go_auth([acl; 3]),
+        }?;
+        Ok(Account { own_rules: permissions.compile(self.denies_unmatched)?.map(Arc::new), ..account })
+    }
+}
+
+fn first_is_true(result: &Rows) -> bool {
+    rows(result).next().is_some_and(|row| is_true(row.at(0)))
+}

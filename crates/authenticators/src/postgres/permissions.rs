@@ -1,0 +1,194 @@
+//! Turns the ACL rows of each layout into the rules of one client.
+
+use super::{
+    row::{LoginError, Row, rows},
+    topics::Topics,
+};
+use rollcall_cluster::{Action, CredentialRules, Effect, Policy, RetainCondition};
+use rollcall_postgres::Rows;
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// The limits keep a login quick, and a persistent session's stored rules small.
+const RULES_MAX: usize = 4096;
+const TOPIC_BYTES_MAX: usize = 256 * 1024;
+const PAYLOAD_LIMITS_MAX: usize = 16;
+const INTERSECTIONS_MAX: usize = 256 * 1024;
+
+const PUBLISH: &[Action] = &[Action::Pub];
+const SUBSCRIBE: &[Action] = &[Action::Sub];
+const BOTH: &[Action] = &[Action::Pub, Action::Sub];
+
+/// An entry of VerneMQ's `publish_acl` or `subscribe_acl`.
+#[derive(Deserialize)]
+struct VernemqRule {
+    pattern: String,
+    max_qos: Option<u8>,
+    allowed_retain: Option<bool>,
+    max_payload_size: Option<usize>,
+    #[serde(default)]
+    modifiers: Value,
+}
+
+pub(super) struct Permissions<'a> {
+    topics: Topics<'a>,
+    /// In evaluation order, each with its largest payload.
+    rules: Vec<(Policy, Option<usize>)>,
+    topic_bytes: usize,
+}
+
+impl<'a> Permissions<'a> {
+    pub(super) fn new(topics: Topics<'a>) -> Self {
+        Permissions { topics, rules: Vec::new(), topic_bytes: 0 }
+    }
+
+    pub(super) fn read_emqx5(&mut self, result: &Rows) -> Result<(), LoginError> {
+        for row in rows(result) {
+            let effect = match row.required("permission")?.trim().to_ascii_lowercase().as_str() {
+                "allow" => Effect::Allow,
+                "deny" => Effect::Deny,
+                other => return Err(invalid("permission", other)),
+            };
+            let actions = match row.required("action")?.trim().to_ascii_lowercase().as_str() {
+                "publish" | "pub" => PUBLISH,
+                "subscribe" | "sub" => SUBSCRIBE,
+                "all" => BOTH,
+                other => return Err(invalid("action", other)),
+            };
+            let retain = match row.optional("retain").trim() {
+                "" | "all" => RetainCondition::Both,
+                "1" | "t" | "true" => RetainCondition::Retained,
+                "0" | "f" | "false" => RetainCondition::NotRetained,
+                other => return Err(invalid("retain", other)),
+            };
+            let mut policy = Policy { retain, ..rule(effect, actions) };
+            let qos = row.optional("qos").trim_matches(['{', '}', '[', ']', ' ']);
+            if !qos.is_empty() {
+                let levels = qos.split(',').map(|level| level.trim().parse::<u8>().map_err(|_| invalid("qos", qos)));
+                policy.qos = levels.collect::<Result<_, _>>()?;
+            }
+            self.add(policy, self.topics.with_variables(row.required("topic")?, ""), None)?;
+        }
+        Ok(())
+    }
+
+    /// EMQX 4 reads the columns by position, and lets the last matching row decide.
+    pub(super) fn read_emqx4(&mut self, result: &Rows) -> Result<(), LoginError> {
+        for row in rows(result) {
+            if row.width() != 6 {
+                return Err(row.missing("allow, ipaddr, username, clientid, access, topic"));
+            }
+            let [allow, address, username, client_id, access, topic] = std::array::from_fn(|position| row.at(position));
+            let is_for_all = username == "$all";
+            let differs = |wanted: &str, value: &str| !wanted.is_empty() && wanted != value;
+            if !is_for_all && (differs(username, self.topics.username) || differs(client_id, self.topics.client_id)) {
+                continue;
+            }
+            let effect = match allow {
+                "1" | "t" => Effect::Allow,
+                "0" | "f" => Effect::Deny,
+                other => return Err(invalid("allow", other)),
+            };
+            let actions = match access {
+                "1" => SUBSCRIBE,
+                "2" => PUBLISH,
+                "3" => BOTH,
+                other => return Err(invalid("access", other)),
+            };
+            let ip = (!is_for_all && !address.is_empty()).then(|| address.to_owned());
+            self.add(Policy { ip, ..rule(effect, actions) }, self.topics.with_variables(topic, ""), None)?;
+        }
+        self.rules.reverse();
+        Ok(())
+    }
+
+    pub(super) fn read_vernemq(&mut self, row: Row<'_>) -> Result<(), LoginError> {
+        for (column, actions) in [("publish_acl", PUBLISH), ("subscribe_acl", SUBSCRIBE)] {
+            let entries: Vec<VernemqRule> = match row.required(column)?.trim() {
+                "" | "null" | "{}" => Vec::new(),
+                json => {
+                    serde_json::from_str(json).map_err(|error| LoginError::Invalid(format!("{column}: {error}")))?
+                }
+            };
+            for entry in entries {
+                if !matches!(entry.modifiers.to_string().as_str(), "null" | "{}" | "[]") {
+                    return Err(LoginError::Invalid(format!("{column} has modifiers, which are not supported")));
+                }
+                let mut policy = rule(Effect::Allow, actions);
+                policy.qos.retain(|qos| entry.max_qos.is_none_or(|max| *qos <= max));
+                if entry.allowed_retain == Some(false) {
+                    policy.retain = RetainCondition::NotRetained;
+                }
+                let pattern = self.topics.with_variables(&entry.pattern, row.optional("mountpoint"));
+                self.add(policy, pattern, entry.max_payload_size)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Mosquitto delivers a message only if the client may both subscribe to it and read it.
+    pub(super) fn read_go_auth(&mut self, results: [&Rows; 3]) -> Result<(), LoginError> {
+        let topics = self.topics;
+        let [read, write, subscribe] = results
+            .map(|result| rows(result).map(|row| topics.with_variables(row.at(0), "")).collect::<BTreeSet<String>>());
+        let mut receive = &read & &subscribe;
+        let (read, subscribe) = (&read - &receive, &subscribe - &receive);
+        if read.len() * subscribe.len() > INTERSECTIONS_MAX {
+            return Err(LoginError::Invalid("too many topics have only one of read and subscribe access".to_owned()));
+        }
+        for one in &read {
+            receive.extend(subscribe.iter().filter_map(|other| topics.intersection(one, other)));
+        }
+        for pattern in write.union(&receive) {
+            let actions = match (write.contains(pattern), receive.contains(pattern)) {
+                (true, true) => BOTH,
+                (true, false) => PUBLISH,
+                (false, _) => SUBSCRIBE,
+            };
+            self.add(rule(Effect::Allow, actions), pattern.clone(), None)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, policy: Policy, pattern: String, payload_bytes_max: Option<usize>) -> Result<(), LoginError> {
+        let Some(resource) = self.topics.resource(pattern, policy.effect)? else { return Ok(()) };
+        self.topic_bytes += resource.len();
+        if self.rules.len() >= RULES_MAX || self.topic_bytes > TOPIC_BYTES_MAX {
+            return Err(LoginError::Invalid(format!(
+                "a client can have {RULES_MAX} rules, with {TOPIC_BYTES_MAX} bytes of topics"
+            )));
+        }
+        let name = format!("acl[{}]", self.rules.len());
+        self.rules.push((Policy { name, resources: vec![resource], ..policy }, payload_bytes_max));
+        Ok(())
+    }
+
+    /// Returns `None` if the policies decide everything.
+    pub(super) fn compile(mut self, denies_unmatched: bool) -> Result<Option<CredentialRules>, LoginError> {
+        if denies_unmatched {
+            self.rules.push((Policy { name: "no_match".to_owned(), ..rule(Effect::Deny, BOTH) }, None));
+        }
+        if self.rules.iter().filter_map(|(_, limit)| *limit).collect::<BTreeSet<_>>().len() > PAYLOAD_LIMITS_MAX {
+            return Err(LoginError::Invalid(format!("max_payload_size has more than {PAYLOAD_LIMITS_MAX} values")));
+        }
+        (!self.rules.is_empty()).then(|| compile_by_size(self.rules)).transpose()
+    }
+}
+
+fn compile_by_size(mut rules: Vec<(Policy, Option<usize>)>) -> Result<CredentialRules, LoginError> {
+    let policies: Vec<Policy> = rules.iter().map(|(policy, _)| policy.clone()).collect();
+    let compiled = CredentialRules::compile(&policies).map_err(|error| LoginError::Invalid(error.to_string()))?;
+    let compiled = compiled.with_fall_through();
+    let Some(smallest) = rules.iter().filter_map(|(_, limit)| *limit).min() else { return Ok(compiled) };
+    rules.retain(|(_, limit)| *limit != Some(smallest));
+    Ok(compiled.with_rules_above(smallest, compile_by_size(rules)?))
+}
+
+fn rule(effect: Effect, actions: &[Action]) -> Policy {
+    Policy { effect, actions: actions.to_vec(), ..Policy::default_policy() }
+}
+
+fn invalid(column: &str, value: &str) -> LoginError {
+    LoginError::Invalid(format!("an ACL row has the invalid {column} {value:?}"))
+}
