@@ -1,0 +1,112 @@
+//! Combines the files of one `apply` into a manifest, and finds the file and line of a finding.
+
+use super::{
+    passwords,
+    read::{self, Origin},
+    references::SecretStore,
+};
+use crate::{
+    fields::{PASSWORD, USERS, as_placeholder, is_within},
+    secrets::LITERAL_SECRET,
+    toml_text::key,
+};
+use rollcall_api_model::{Manifest, ManifestEntry, ManifestFinding};
+use serde_json::Value;
+use std::{collections::BTreeMap, rc::Rc};
+
+/// A shorter value would also match the words of a message.
+const MASKED_BYTES_MIN: usize = 4;
+
+#[derive(Default)] // No `Debug`: it holds secrets.
+pub struct Input {
+    pub manifest: Manifest,
+    /// By user name. The manifest only marks the users that have one.
+    pub passwords: BTreeMap<String, String>,
+    /// The file of each entry, by its section and name. A section itself has no name.
+    origins: BTreeMap<(String, Option<String>), (Rc<str>, Origin)>,
+}
+
+impl Input {
+    /// Adds the entries of a TOML file. Each error starts with the file and line.
+    pub fn add_file(&mut self, file: &str, text: &str, store: SecretStore<'_>) -> Result<(), Vec<String>> {
+        let read::ParsedFile { sections, entries, mut errors } = read::parse(text, store);
+        let file: Rc<str> = file.into();
+        if sections.is_empty() && errors.is_empty() {
+            errors.push((1, "the file has no section; `rollcall export` writes an example".to_owned()));
+        }
+        for (line, section) in sections {
+            self.origins.entry((section.clone(), None)).or_insert_with(|| {
+                self.manifest.sections.push(section);
+                (Rc::clone(&file), Origin { line, ..Origin::default() })
+            });
+        }
+        for (mut entry, origin) in entries {
+            let (line, label) = (origin.line, label(&entry.section, &entry.name));
+            if entry.section == USERS
+                && let Err(problem) = self.take_password(&mut entry)
+            {
+                errors.push((line_of(&origin, PASSWORD), format!("{label}: {PASSWORD}: {problem}")));
+            }
+            let key = (entry.section.clone(), Some(entry.name.clone()));
+            if let Some((other, first)) = self.origins.insert(key, (Rc::clone(&file), origin)) {
+                errors.push((line, format!("{label} is also defined at {other}:{}", first.line)));
+            }
+            self.manifest.entries.push(entry);
+        }
+        errors.sort();
+        let errors: Vec<_> = errors.into_iter().map(|(line, problem)| format!("{file}:{line}: {problem}")).collect();
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    fn take_password(&mut self, user: &mut ManifestEntry) -> Result<(), String> {
+        match user.fields.remove(PASSWORD) {
+            Some(Value::String(password)) if user.references.iter().any(|path| path == PASSWORD) => {
+                passwords::check_length(&password)?;
+                self.passwords.insert(user.name.clone(), password);
+                Ok(())
+            }
+            Some(value) if !value.is_null() && as_placeholder(&value).is_none() => Err(LITERAL_SECRET.to_owned()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the passwords of a CSV file to the users that were read. Returns the lines of other users.
+    pub fn add_passwords(&mut self, text: &str) -> Result<Vec<usize>, String> {
+        let mut rows = passwords::parse(text)?;
+        for user in self.manifest.entries.iter_mut().filter(|entry| entry.section == USERS) {
+            let Some((line, password)) = rows.remove(&user.name) else { continue };
+            if self.passwords.insert(user.name.clone(), password.clone()).is_some_and(|other| other != password) {
+                return Err(format!("line {line}: {} already has another password", label(USERS, &user.name)));
+            }
+            user.references.push(PASSWORD.to_owned());
+        }
+        Ok(rows.into_values().map(|(line, _)| line).collect())
+    }
+
+    /// Formats a finding with its file and line, and without the values of references.
+    #[must_use]
+    pub fn describe(&self, finding: &ManifestFinding) -> String {
+        let ManifestFinding { section, name, field, message } = finding;
+        let found = [Some(name.clone()), None].into_iter().find_map(|name| self.origins.get(&(section.clone(), name)));
+        let location = found.map(|(file, origin)| format!("{file}:{}", line_of(origin, field))).unwrap_or_default();
+        let mut message = message.clone();
+        // A plan never sees a password, and masking a word of its message would reveal one.
+        let secrets = found.filter(|_| section != USERS).into_iter().flat_map(|(_, origin)| &origin.secrets);
+        for (_, secret) in secrets.filter(|(path, secret)| is_within(path, field) && secret.len() >= MASKED_BYTES_MIN) {
+            message = message.replace(&format!("{secret:?}"), "(secret)").replace(secret, "(secret)");
+        }
+        let mut parts = vec![location, label(section, name), field.clone(), message];
+        parts.retain(|part| !part.is_empty());
+        parts.join(": ")
+    }
+}
+
+fn label(section: &str, name: &str) -> String {
+    if name.is_empty() { key(section) } else { format!("{}.{}", key(section), key(name)) }
+}
+
+/// Returns the line of a field, or of the nearest value around it.
+fn line_of(origin: &Origin, field: &str) -> usize {
+    let around = origin.fields.iter().filter(|(path, _)| is_within(field, path));
+    around.max_by_key(|(path, _)| path.len()).map_or(origin.line, |(_, line)| *line)
+}
