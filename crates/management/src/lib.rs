@@ -23,6 +23,7 @@ mod integration;
 mod json_body;
 mod kicks;
 mod log_level;
+mod manifests;
 mod members;
 mod messaging;
 mod node_names;

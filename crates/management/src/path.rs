@@ -70,6 +70,7 @@ pub(super) enum Endpoint {
     Policy(String),
     PolicyPosition(String),
     PolicyChanges,
+    Manifest(ManifestEndpoint),
     Explain,
     BlockRules,
     BlockRule(String),
@@ -126,6 +127,15 @@ pub(super) enum IntegrationEndpoint {
     Message(String),
     Trace(String),
     Connections(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ManifestEndpoint {
+    Export,
+    Plan,
+    Settings,
+    PasswordChecks,
+    Users,
 }
 
 impl Endpoint {
@@ -263,6 +273,16 @@ pub(super) const ROUTES: &[Route] = &[
     route("policies/{name}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Endpoint::Policy(name)),
     route("policies/{name}/place", PUT_METHODS, Role::Admin, |name, _| Endpoint::PolicyPosition(name)),
     route("policy-changes", POST_METHODS, Role::Admin, |_, _| Endpoint::PolicyChanges),
+    Route {
+        read_role: Role::Admin,
+        ..route("manifest", READ_METHODS, Role::Admin, |_, _| Endpoint::Manifest(ManifestEndpoint::Export))
+    },
+    route("manifest/plan", POST_METHODS, Role::Admin, |_, _| Endpoint::Manifest(ManifestEndpoint::Plan)),
+    route("manifest/settings", POST_METHODS, Role::Admin, |_, _| Endpoint::Manifest(ManifestEndpoint::Settings)),
+    route("manifest/password-checks", POST_METHODS, Role::Admin, |_, _| {
+        Endpoint::Manifest(ManifestEndpoint::PasswordChecks)
+    }),
+    route("manifest/users", POST_METHODS, Role::Admin, |_, _| Endpoint::Manifest(ManifestEndpoint::Users)),
     route("block-rules", READ_METHODS, Role::Admin, |_, _| Endpoint::BlockRules),
     route("block-rules/{name}", GET_PUT_DELETE_METHODS, Role::Operator, |name, _| Endpoint::BlockRule(name)),
     route("tokens", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Tokens),

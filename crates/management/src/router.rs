@@ -6,7 +6,7 @@ use crate::{
     caller::Caller,
     clients, cluster, condition, diagnostics, fleets, identities, integration,
     json_body::problem_response,
-    kicks, log_level, members, messaging, node_status, openapi,
+    kicks, log_level, manifests, members, messaging, node_status, openapi,
     path::{Endpoint, Route},
     quota, rebalance, refusals, resources, search, statistics,
 };
@@ -167,6 +167,7 @@ impl Call<'_> {
             },
             Endpoint::PolicyPosition(name) => access::policies::move_to(call, request, name).await,
             Endpoint::PolicyChanges => access::policy_changes::change(call, request).await,
+            Endpoint::Manifest(endpoint) => Ok(manifests::dispatch(call, request, endpoint).await),
             Endpoint::Explain => access::explain::explain(call, request).await,
             Endpoint::BlockRules => access::block_rules::list(call),
             Endpoint::BlockRule(name) => match method {

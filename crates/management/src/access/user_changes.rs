@@ -1,12 +1,11 @@
 //! Validates and commits changes to users. A new password takes two commits: its hash, and then its SCRAM keys.
 
 use crate::call::Call;
+use rollcall_api_model::PASSWORD_BYTES_MAX;
 use rollcall_cluster::{Condition, ManagedChange, PasswordHash, Role, User, UserError};
 use rollcall_contracts::{AuthError, HashedPassword};
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime};
 use std::pin::pin;
-
-const PASSWORD_BYTES_MAX: usize = 1_024;
 
 /// Creates or replaces a user.
 pub(crate) async fn put(
@@ -44,7 +43,7 @@ pub(crate) async fn set_password(
     store_scram_keys(call, keys).await
 }
 
-fn validate(username: &str, role: Role) -> Result<(), Problem> {
+pub(crate) fn validate(username: &str, role: Role) -> Result<(), Problem> {
     let user = User { username: username.to_owned(), password_hash: "$".to_owned(), role };
     user.validate().map_err(user_problem)
 }
@@ -67,14 +66,14 @@ async fn store_scram_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Resul
     }
 }
 
-pub(super) fn check_password_length(password: &str) -> Result<(), Problem> {
+pub(crate) fn check_password_length(password: &str) -> Result<(), Problem> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
         return Err(Problem::invalid("invalid_password", "a password must be 1 to 1024 bytes long"));
     }
     Ok(())
 }
 
-pub(super) async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
+pub(crate) async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
     check_password_length(&password)?;
     let future = pin!(call.deps.access.hash_password(password));
     let unavailable = Problem::from(AuthError::Busy);

@@ -11,6 +11,7 @@ mod diagnostics;
 mod fleets;
 mod imports;
 mod live_streams;
+mod manifests;
 pub(crate) mod messages;
 mod rebalance;
 pub(crate) mod resources;

@@ -1,0 +1,57 @@
+//! Computes a plan from the current state, and audits and limits its comparisons of secrets.
+
+use super::{
+    context::{BUSY, offload, prepare_write, read_body},
+    records,
+};
+use crate::{call::Call, resources::problems::DetailedProblem};
+use actix_http::Request;
+use rollcall_api_model::GivenManifest;
+use rollcall_cluster::AuditAction;
+use rollcall_contracts::AccountOrigin;
+use rollcall_http_gateway::error_response::Problem;
+use rollcall_manifest::{Plan, Snapshot};
+use std::time::Duration;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep_until, timeout},
+};
+
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a plan that may have tested a wrong secret, the next one waits this long.
+const MISMATCH_DELAY: Duration = Duration::from_millis(250);
+
+/// The earliest start of the next plan. A process computes one at a time.
+static NEXT_PLAN: Mutex<Option<Instant>> = Mutex::const_new(None);
+
+pub(super) fn snapshot(call: &Call<'_>) -> Result<Snapshot, Problem> {
+    let now = call.deps.access.now();
+    call.read_state(|state| Snapshot::new(state, now.0))
+}
+
+pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan, GivenManifest), DetailedProblem> {
+    let given: GivenManifest = read_body(call, request).await?;
+    prepare_write(call).await?;
+    let (mut plan, given) = compute(call, given).await?;
+    if !plan.compared_secrets.is_empty() {
+        let keys: Vec<String> = plan.compared_secrets.iter().map(|(key, _)| key.to_string()).collect();
+        call.record_audit(AuditAction::CompareSecrets, &keys.join(", "), &format!("resources: {}", keys.len())).await?;
+    }
+    records::check(call, &mut plan.report, given.discard_records).await?;
+    Ok((plan, given))
+}
+
+async fn compute(call: &Call<'_>, given: GivenManifest) -> Result<(Plan, GivenManifest), Problem> {
+    let mut next_plan = timeout(QUEUE_TIMEOUT, NEXT_PLAN.lock()).await.map_err(|_| BUSY)?;
+    if let Some(start) = *next_plan {
+        sleep_until(start).await;
+    }
+    let snapshot = snapshot(call)?;
+    let caller = (call.caller.account().origin == AccountOrigin::StoredUser).then(|| call.caller.name().to_owned());
+    let work = move || {
+        let plan = Plan::new(&snapshot, &given, caller);
+        *next_plan = plan.compared_secrets.iter().any(|(_, differs)| *differs).then(|| Instant::now() + MISMATCH_DELAY);
+        (plan, given)
+    };
+    offload(call, work).await
+}

@@ -1,0 +1,118 @@
+//! Exports and plans a manifest, and applies its policies and resources.
+
+use super::{
+    context::{catch_up, commit, concurrent_change, offload},
+    planning, records,
+};
+use crate::{
+    call::Call,
+    condition,
+    resources::problems::{CHANGE_PENDING, DetailedProblem},
+};
+use actix_http::{Request, Response, StatusCode};
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use rollcall_api_model::{self as api, ChangeAction, ChangeTarget, ManifestFinding};
+use rollcall_cluster::{Condition, ManagedChange, Policy, ProposedPolicies};
+use rollcall_http_gateway::{error_response::Problem, response::json};
+use rollcall_manifest::{POLICIES, Plan, USERS, finding};
+use rollcall_resources::{ResourceKind as _, SinkKind};
+use std::collections::BTreeSet;
+
+const INVALID_MANIFEST: Problem = Problem::invalid("invalid_manifest", "the manifest cannot be applied");
+
+/// Returns all users, policies and resources, without passwords and secrets.
+#[utoipa::path(
+    get,
+    path = "/api/v1/manifest",
+    responses(
+        (status = 200, description = "success", body = api::Manifest),
+        (status = 409, description = "a backup is being restored"),
+    ),
+)]
+pub(crate) async fn export(call: &Call<'_>) -> Result<Response<Bytes>, DetailedProblem> {
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    catch_up(call).await?;
+    let snapshot = planning::snapshot(call)?;
+    let manifest = offload(call, move || rollcall_manifest::export(&snapshot)).await?;
+    Ok(json(StatusCode::OK, &manifest))
+}
+
+/// Validates a manifest and lists its changes, without making them. A comparison of secrets is audited.
+#[utoipa::path(
+    post,
+    path = "/api/v1/manifest/plan",
+    request_body = api::GivenManifest,
+    responses((status = 200, description = "the changes, errors and warnings", body = api::ManifestPlan)),
+)]
+pub(crate) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
+    let (Plan { mut report, policies, .. }, _) = planning::plan(call, request).await?;
+    if let Some((_, policies)) = policies.filter(|_| report.errors.is_empty()) {
+        report.warnings.extend(policy_impact(call, policies).await?);
+    }
+    Ok(json(StatusCode::OK, &report))
+}
+
+async fn policy_impact(call: &Call<'_>, mut policies: Vec<Policy>) -> Result<Option<ManifestFinding>, Problem> {
+    policies.push(Policy::end_of_list());
+    let current = call.read_state(|state| state.stored_policies().to_vec())?;
+    let proposed = offload(call, move || ProposedPolicies::new(&current, policies)).await?;
+    let total = call.in_runtime(call.deps.diagnostics.policy_impact(proposed)).await.total;
+    let counts = [
+        ("clients that may no longer connect", total.clients_losing_connect),
+        ("clients that lose a permission to publish", total.clients_losing_publish),
+        ("subscriptions that are suspended", total.subscriptions_suspended),
+    ];
+    let losses: Vec<_> = counts.iter().filter(|(_, n)| *n > 0).map(|(label, n)| format!("{label}: {n}")).collect();
+    Ok((!losses.is_empty()).then(|| finding(POLICIES, "", "", losses.join("; "))))
+}
+
+/// Applies the planned changes of a manifest's policies and resources. It does not change users.
+#[utoipa::path(
+    post,
+    path = "/api/v1/manifest/settings",
+    request_body = api::GivenManifest,
+    responses((status = 204, description = "success")),
+)]
+pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
+    let (Plan { report, policies, batches, sink_removal, .. }, given) = planning::plan(call, request).await?;
+    ensure_as_planned(&report, &given.planned)?;
+    let integration = &call.deps.integration;
+    let updated = targets(&report, ChangeAction::Update).filter(|target| target.section == SinkKind::PATH);
+    let writable = try_join_all(updated.map(|sink| integration.wait_until_writable(&sink.name)));
+    call.in_runtime(writable).await.map_err(|_| CHANGE_PENDING)?;
+
+    // Rules come first, so that they see every message that the new policies allow.
+    for batch in batches {
+        commit(call, Condition::Always, ManagedChange::ChangeResources(batch)).await?;
+    }
+    if let Some((only_if, policies)) = policies {
+        commit(call, only_if, ManagedChange::ReplacePolicies(policies)).await?;
+    }
+    if !sink_removal.0.is_empty() {
+        if !given.discard_records {
+            let sinks = targets(&report, ChangeAction::Delete).filter(|target| target.section == SinkKind::PATH);
+            records::await_delivery(call, &sinks.collect::<Vec<_>>()).await?;
+        }
+        commit(call, Condition::Always, ManagedChange::ChangeResources(sink_removal)).await?;
+    }
+    let deleted = targets(&report, ChangeAction::Delete);
+    call.in_runtime(join_all(deleted.map(|one| integration.wait_until_removed(&one.section, &one.name)))).await;
+    Ok(condition::no_content())
+}
+
+fn targets(report: &api::ManifestPlan, action: ChangeAction) -> impl Iterator<Item = &ChangeTarget> {
+    report.changes.iter().filter(move |change| change.action == action).map(|change| &change.target)
+}
+
+fn ensure_as_planned(report: &api::ManifestPlan, planned: &[ChangeTarget]) -> Result<(), DetailedProblem> {
+    if let Some(ManifestFinding { section, name, message, .. }) = report.errors.first() {
+        return Err(DetailedProblem::new(INVALID_MANIFEST, format!("{section} {name:?}: {message}")));
+    }
+    let planned: BTreeSet<&ChangeTarget> = planned.iter().collect();
+    match report.changes.iter().map(|one| &one.target).find(|one| one.section != USERS && !planned.contains(one)) {
+        Some(target) if target.section == POLICIES => Err(concurrent_change("the policy list")),
+        Some(target) => Err(concurrent_change(&format!("{}.{}", target.section, target.name))),
+        None => Ok(()),
+    }
+}
