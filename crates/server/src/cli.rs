@@ -13,6 +13,7 @@ use rollcall_commands::management::devices::DevicesCommand;
 use rollcall_commands::management::history::HistoryCommand;
 use rollcall_commands::management::import::ImportCommand;
 use rollcall_commands::management::integration::{RulesCommand, SinksCommand, SourcesCommand};
+use rollcall_commands::management::manifests::{ApplyArguments, ExportArguments};
 use rollcall_commands::management::resources::ResourcesCommand;
 use rollcall_commands::management::{
     alarms::AlarmsArguments,
@@ -155,6 +156,14 @@ pub(crate) enum Command {
     /// Requires the role admin.
     #[command(subcommand)]
     Import(ImportCommand),
+    /// Write the users, policies, rules, sinks and all other resources as TOML, without passwords and secrets.
+    ///
+    /// Requires the role admin.
+    Export(ExportArguments),
+    /// Make the users, policies and resources match TOML files, and show the diff.
+    ///
+    /// Everything is validated before the first change, and an error names its file and line. Requires the role admin.
+    Apply(Box<ApplyArguments>),
     /// List, change, remove and test access policies.
     #[command(subcommand)]
     Policies(PoliciesCommand),

@@ -80,6 +80,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Settings(arguments) => management::node_status::settings(&arguments),
         Command::Devices(command) => management::devices::run(&command),
         Command::Import(command) => management::import::run(&command),
+        Command::Export(arguments) => management::manifests::export(&arguments),
+        Command::Apply(arguments) => management::manifests::apply(&arguments),
         Command::Policies(command) => management::policies::run(&command),
         Command::Resources(command) => management::resources::run(&command),
         Command::Rules(command) => management::integration::rules(&command),

@@ -19,6 +19,7 @@ mod json_file;
 mod listing;
 pub mod log_level;
 pub mod logins;
+pub mod manifests;
 pub mod membership;
 pub mod node_status;
 pub mod policies;

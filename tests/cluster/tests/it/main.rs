@@ -21,6 +21,7 @@ mod importing;
 mod inboxes;
 mod integration;
 mod interop;
+mod manifests;
 mod messages;
 mod model;
 mod monitoring_history;

@@ -113,7 +113,7 @@ fn retry<T: DeserializeOwned>(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Re
 }
 
 /// Returns a bar that is hidden unless standard error is a terminal, and is cleared when it is dropped.
-pub(super) fn progress_bar(items: &'static str, total: usize) -> ProgressBar {
+pub(crate) fn progress_bar(items: &'static str, total: usize) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len}, {eta} left");
     ProgressBar::new(total as u64)
         .with_message(items)

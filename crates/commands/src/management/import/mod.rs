@@ -12,6 +12,7 @@ mod summary;
 mod users;
 
 pub use arguments::ImportCommand;
+pub(super) use cluster::progress_bar;
 
 use arguments::{ConflictArguments, EmqxArguments, MosquittoArguments, TargetArguments};
 use cluster::Cluster;

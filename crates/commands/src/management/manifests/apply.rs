@@ -1,0 +1,95 @@
+//! Plans a manifest, prints the diff, and sends the changes.
+
+use super::{arguments::ApplyArguments, client::Client, diff, files};
+use crate::management::import::progress_bar;
+use rollcall_api_model::{
+    ChangeAction, ChangeTarget, GivenManifest, GivenPasswordCheck, GivenPasswordChecks, GivenUserChange,
+    GivenUserChanges, ManifestFinding, ManifestPlan, PasswordChecks, USER_BATCH_MAX, password_weakness,
+};
+use rollcall_manifest::{Input, PASSWORD, USERS, UserSteps, add_password_changes, finding};
+use rollcall_terminal::{failure::Failure, output};
+use serde::de::IgnoredAny;
+use serde_json::json;
+use std::{collections::BTreeSet, time::Duration};
+
+pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
+    let ApplyArguments { dry_run, prune, discard_records, without_passwords, .. } = *arguments;
+    let (input, mut warnings) = files::read(arguments)?;
+    let client = Client::new(&arguments.api, arguments.wait.map(Duration::from_secs))?;
+    // A node closes the connection when it rejects a large request, which would hide a wrong password or role.
+    client.post::<IgnoredAny>("manifest/password-checks", &GivenPasswordChecks { users: Vec::new() })?;
+    let manifest = input.manifest.clone();
+    let given = GivenManifest { manifest, prune, discard_records, without_passwords, planned: Vec::new() };
+    let mut plan: ManifestPlan = client.post("manifest/plan", &given)?;
+    if !plan.errors.is_empty() {
+        return Err(diff::rejection(&plan.errors.iter().map(|error| input.describe(error)).collect::<Vec<_>>()));
+    }
+    let different = compare_passwords(&client, &input, &plan)?;
+    add_password_changes(&mut plan, different);
+    let steps = UserSteps::new(&input, &plan);
+    plan.warnings.extend(steps.after.iter().flatten().filter_map(weak_password));
+    warnings.extend(plan.warnings.iter().map(|warning| input.describe(warning)));
+
+    if !arguments.api.json {
+        output::print(diff::render(&plan.changes))?;
+        diff::abridge(&warnings).iter().for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
+    }
+    if !dry_run {
+        execute(&client, given, &plan, steps).map_err(|failure| {
+            let advice = "some changes may have been made; --dry-run shows the rest, and another apply makes them";
+            Failure::from_messages([failure.messages().to_vec(), vec![advice.to_owned()]].concat())
+        })?;
+    }
+    match arguments.api.json {
+        true => output::json(json!({ "dry_run": dry_run, "changes": plan.changes, "warnings": warnings })),
+        false => output::line(diff::summary(&plan.changes, dry_run)),
+    }
+}
+
+/// Does not name the weakness, because that would help the readers of a CI log to guess the password.
+fn weak_password(user: &GivenUserChange) -> Option<ManifestFinding> {
+    password_weakness(&user.username, user.password.as_deref()?)?;
+    Some(finding(USERS, &user.username, PASSWORD, "the password is weak"))
+}
+
+/// Returns the stored users whose password differs from the given one.
+fn compare_passwords(client: &Client, input: &Input, plan: &ManifestPlan) -> Result<Vec<ChangeTarget>, Failure> {
+    let created = plan.changes.iter().filter(|one| one.target.section == USERS && one.action == ChangeAction::Create);
+    let created: BTreeSet<&str> = created.map(|change| change.target.name.as_str()).collect();
+    let checks: Vec<_> = (input.passwords.iter().filter(|(name, _)| !created.contains(name.as_str())))
+        .map(|(name, password)| GivenPasswordCheck { username: name.clone(), password: password.clone() })
+        .collect();
+    let (mut rest, mut different, progress) = (&checks[..], Vec::new(), progress_bar("passwords", checks.len()));
+    while let Some(batch) = rest.chunks(USER_BATCH_MAX).next() {
+        let result: PasswordChecks =
+            client.post("manifest/password-checks", &GivenPasswordChecks { users: batch.to_vec() })?;
+        if !(1..=batch.len()).contains(&result.checked) {
+            return Err(Failure::new("the response does not cover the passwords of the request"));
+        }
+        different.extend(result.different);
+        rest = &rest[result.checked..];
+        progress.inc(result.checked as u64);
+    }
+    Ok(different)
+}
+
+fn execute(client: &Client, mut given: GivenManifest, plan: &ManifestPlan, steps: UserSteps) -> Result<(), Failure> {
+    change_users(client, steps.before)?;
+    given.manifest.sections.retain(|section| section != USERS);
+    given.manifest.entries.retain(|entry| entry.section != USERS);
+    given.planned = plan.changes.iter().map(|one| &one.target).filter(|one| one.section != USERS).cloned().collect();
+    if !given.planned.is_empty() {
+        client.post::<IgnoredAny>("manifest/settings", &given)?;
+    }
+    change_users(client, steps.after)
+}
+
+fn change_users(client: &Client, batches: Vec<Vec<GivenUserChange>>) -> Result<(), Failure> {
+    let progress = progress_bar("users", batches.iter().map(Vec::len).sum());
+    for users in batches {
+        let count = users.len() as u64;
+        client.post::<IgnoredAny>("manifest/users", &GivenUserChanges { users })?;
+        progress.inc(count);
+    }
+    Ok(())
+}

@@ -1,0 +1,41 @@
+//! The options of `export` and `apply`.
+
+use crate::management::arguments::ManagementArguments;
+use clap::Args;
+use std::path::PathBuf;
+
+#[derive(Args, Debug)]
+pub struct ExportArguments {
+    /// The file to write. By default, standard output.
+    #[arg(value_name = "FILE")]
+    pub(super) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct ApplyArguments {
+    /// TOML files as `rollcall export` writes them, or `-` for standard input. Together they form one manifest.
+    #[arg(value_name = "FILE", required = true)]
+    pub(super) files: Vec<PathBuf>,
+    /// Validate the files and show the diff, but change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Delete what the files do not list, in the sections that they have.
+    #[arg(long)]
+    pub(super) prune: bool,
+    /// Also prune sinks and sources that have pending records or dead letters.
+    #[arg(long, requires = "prune")]
+    pub(super) discard_records: bool,
+    /// A CSV file with the columns `username` and `password`, for the users of the manifest.
+    #[arg(long, value_name = "FILE")]
+    pub(super) passwords: Option<PathBuf>,
+    /// Create new users even if they have no password. They cannot log in until one is set.
+    #[arg(long)]
+    pub(super) without_passwords: bool,
+    /// Wait this long for a cluster that is unreachable, unavailable or being upgraded.
+    #[arg(long, value_name = "SECONDS")]
+    pub(super) wait: Option<u64>,
+    #[command(flatten)]
+    pub(super) api: ManagementArguments,
+}
