@@ -23,6 +23,7 @@ BESIDE = {
     "limits.payload_bytes_max": {"limits.packet_bytes_max": 0},
     "auth.jwks": {"auth.authenticators": ["jwks"], "auth.jwks.url": "http://127.0.0.1:9/keys"},
     "auth.http": {"auth.authenticators": ["http"], "auth.http.url": "http://127.0.0.1:9/auth"},
+    "auth.postgres": {"auth.authenticators": ["postgres"], "auth.postgres.url": "postgres://u@127.0.0.1:9/mqtt"},
 }
 # Bounds that the reference gives by the name of another key.
 DERIVED = {

@@ -30,7 +30,7 @@ FOREIGN = {
     "Certificate": {"secretName": None, "issuerRef": {"name", "kind", "group"}, "usages": None, "dnsNames": None},
 }
 # Sections of their own within `auth`.
-AUTHENTICATORS = {"jwt", "jwks", "http", "x509", "device_secret"}
+AUTHENTICATORS = {"jwt", "jwks", "http", "postgres", "x509", "device_secret"}
 
 
 def port_names(ports, key="port"):
@@ -131,7 +131,7 @@ class Values(unittest.TestCase):
         for name in AUTHENTICATORS:
             known = {path.rsplit(".", 1)[1] for path in keys if path.startswith(f"auth.{name}.")}
             self.assertGreater(len(known), 1, name)
-            self.assertEqual(set(schema["auth"]["properties"][name]["properties"]), known - {"secret"}, name)
+            self.assertEqual(set(schema["auth"]["properties"][name]["properties"]), known - {"secret", "password"}, name)
         compared = 0
         for path, meaning in keys.items():
             place = {"properties": schema}
@@ -152,6 +152,7 @@ class Values(unittest.TestCase):
         file = environment["ROLLCALL_AUTH__JWT__SECRET_FILE"]
         self.assertIn(file.rsplit("/", 1)[0], [mount["mountPath"] for mount in rendered.node()["volumeMounts"]])
         self.refused({"config": {"auth": {"jwt": {"secret": "in plain sight"}}}}, "secret")
+        self.refused({"config": {"auth": {"postgres": {"password": "in plain sight"}}}}, "password")
         self.refused({"config": {"auth": {"jwt": {"algoritm": "hmac"}}}}, "algoritm")
 
     def test_wrong_values_are_refused(self):
