@@ -50,6 +50,24 @@ secrets:
 # -- Users created at bootstrap, in addition to `admin`. Each has `username`, `role` (admin, operator, viewer, client), and either `password` or `existingSecret` with `name` and `key`. If neither is set, the chart generates a password and stores it in its Secret under `user-<username>`.
 users: []
 
+apply:
+  # -- A [manifest](../../docs/operating/apply.md) in TOML. A job applies it after each installation, upgrade and rollback. Set it with `--set-file`.
+  manifest: ""
+  # -- Existing ConfigMap to use instead. Its keys that end in `.toml` form the manifest, in alphabetical order.
+  existingConfigMap: ""
+  # -- Existing Secret whose keys are the files for `from_file`. The key `passwords.csv` is passed as `--passwords`.
+  existingSecret: ""
+  # -- Existing Secret whose keys are the variables for `from_env`.
+  envSecret: ""
+  # -- Delete what the manifest does not list, in the sections that it has.
+  prune: false
+  # -- Also prune sinks and sources that have undelivered records.
+  discardRecords: false
+  # -- Seconds that the job waits for a cluster that is starting or being upgraded.
+  waitSeconds: 600
+  # -- Timeout of the job, in seconds. Helm itself waits for five minutes, unless its `--timeout` is longer.
+  seconds: 3600
+
 # -- Additional settings by section and key, as in the configuration reference. Keys that the chart sets itself are rejected. So are secrets: pass them with `secretFiles` or `extraEnv`.
 config: {}
 

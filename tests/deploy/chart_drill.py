@@ -17,7 +17,7 @@ from pathlib import Path
 import settings
 from clients import Device, Reconnects, answers, awaited
 from pods import Cluster
-from rendering import Rendered
+from rendering import Rendered, values_in
 
 SECRET = "rc-rollcall"
 SECRETS = {SECRET: {"cluster-secret": "a-secret-of-the-drill", "admin-password": "admin-of-the-drill"}}
@@ -97,6 +97,7 @@ def drill(program):
     with Cluster(program, three, SECRETS) as cluster:
         run = Drill(cluster)
         cluster.install()
+        apply_manifest(run, cluster)
         run.say(f"installed: three pods ready after {cluster.all_ready(READY_S):.1f} s")
         run.connect()
         run.ask_everywhere()
@@ -156,6 +157,25 @@ def drill(program):
 
         password_changed(run, cluster, back)
         run.say(f"all held: {run.questions} questions answered rightly")
+
+
+def apply_manifest(run: Drill, cluster: Cluster) -> None:
+    """Runs the apply job while the pods start, as Helm does, then again, and then with a wrong file."""
+    rendered = Rendered(values_in("apply"))
+    (container,) = rendered.job("apply")["spec"]["template"]["spec"]["containers"]
+    secrets = {"backend-password": "backend-of-the-drill", "passwords.csv": "username,password\ntruck,of-the-drill"}
+    folder = cluster.mounted / "apply"
+    folder.mkdir()
+    for files, expected_code, expected in (
+        (rendered.one("ConfigMap", "rc-rollcall-apply")["data"] | secrets, 0, "2 created"),
+        ({}, 0, "no changes"),
+        ({"manifest.toml": "[users]"}, 1, "manifest.toml:1: users.admin: the last administrator"),
+    ):
+        for name, text in files.items():
+            (folder / name).write_text(text)
+        code, output = cluster.hook(container, READY_S)
+        assert code == expected_code and expected in output and "of-the-drill" not in output, output
+    run.say("the apply job created its users once, and rejected a wrong file")
 
 
 def password_changed(run, cluster, rendered):

@@ -17,6 +17,15 @@ secrets:
   existingSecret: ''
   clusterSecretKey: cluster-secret
   acceptedClusterSecretKey: ''
+apply:
+  manifest: ''
+  existingConfigMap: ''
+  existingSecret: ''
+  envSecret: ''
+  prune: false
+  discardRecords: false
+  waitSeconds: 600
+  seconds: 3600
 config: {}
 listeners:
   address: 0.0.0.0

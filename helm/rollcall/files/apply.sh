@@ -1,0 +1,9 @@
+# After an installation, upgrade or rollback: applies the manifests in $FOLDER, which also holds their secrets.
+# shellcheck shell=sh
+set -eu
+cd "$FOLDER"
+set -- --wait "$WAIT_SECONDS"
+[ "$PRUNE" != true ] || set -- "$@" --prune
+[ "$DISCARD_RECORDS" != true ] || set -- "$@" --discard-records
+[ ! -f passwords.csv ] || set -- "$@" --passwords passwords.csv
+exec rollcall apply "$@" -- *.toml
