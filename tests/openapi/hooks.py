@@ -4,7 +4,7 @@ import os
 
 import schemathesis
 
-from loopback import confine
+from loopback import confine, confine_manifest
 
 # The node's own HTTP port: the only address that a generated sink or source may name.
 TARGET_PORT = int(os.environ["CONNECTOR_TARGET_PORT"])
@@ -21,6 +21,9 @@ def before_call(_context: schemathesis.HookContext, case: schemathesis.Case, _kw
     takes_settings = case.path.startswith(("/api/v1/sinks", "/api/v1/sources")) and not case.path.endswith("/resync")
     if takes_settings and case.operation.body:
         case.body = confine(case.body, TARGET_PORT)
+        case.media_type = "application/json"
+    if case.path == "/api/v1/manifest/settings":
+        case.body = confine_manifest(case.body)
         case.media_type = "application/json"
     if case.path.endswith("/call") and isinstance(case.body, dict) and case.body.get("wait") is True:
         case.body = case.body | {"timeout_ms": CALL_TIMEOUT_MS}

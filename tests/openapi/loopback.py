@@ -34,3 +34,14 @@ def confine(body: object, port: int) -> dict[str, object]:
     field, value_for = known
     kept = {name: value for name, value in body.items() if name != "fallback_urls"}
     return {**kept, field: value_for(f"127.0.0.1:{port}")}
+
+
+def confine_manifest(body: object) -> dict[str, object]:
+    """Returns a body without planned changes. The node validates its sinks and sources, but stores none.
+
+    >>> confine_manifest({"prune": True, "planned": [{"section": "sinks", "name": "a"}]})
+    {'prune': True, 'planned': []}
+    """
+    if not isinstance(body, dict):
+        return {}
+    return {**body, "planned": []} if isinstance(body.get("planned"), list) else body
