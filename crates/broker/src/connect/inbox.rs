@@ -161,7 +161,7 @@ impl InboxAttacher {
         let released = (!attached.awaiting_pubrel.is_empty()).then(|| {
             let (log, client_id) = (readers.link.log.clone(), request.client_id.clone());
             let receipts = Receipts { log, client_id, epoch: granted.epoch, incarnation };
-            receipts.release(&self.exporter.other_pinned_groups(readers.link.id), &attached.awaiting_pubrel)
+            receipts.release(&self.exporter.receipt_groups(readers.link.id), &attached.awaiting_pubrel)
         });
         let (turn, open, has_messages) = if imports && !attached.resumed {
             // Runs as a task, so that a cancelled CONNECT cannot leave the session half imported.

@@ -18,11 +18,12 @@ impl Exporter {
         Some(self.log.as_ref()?.group_of(&settings.pinned_to(name)?))
     }
 
-    /// Returns the groups other than `own` that a sink is pinned to.
-    pub(crate) fn other_pinned_groups(&self, own: InboxGroup) -> Vec<InboxGroup> {
+    /// Returns the groups that may have receipts of a client in the group `own`.
+    pub(crate) fn receipt_groups(&self, own: InboxGroup) -> Vec<InboxGroup> {
         let sinks = self.sinks.load();
         let groups = sinks.keys().filter_map(|name| self.pinned_group(&SpoolId::Sink(name.clone())));
-        let distinct: BTreeSet<_> = groups.filter(|group| *group != own).collect();
+        let uses_own = !sinks.is_empty() && self.log.as_ref().is_some_and(|log| log.has_format_8());
+        let distinct: BTreeSet<_> = groups.filter(|group| *group != own).chain(uses_own.then_some(own)).collect();
         Vec::from_iter(distinct)
     }
 
@@ -58,6 +59,22 @@ impl Exporter {
         }
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
         Some((PlannedExports { group: planned.group, exports }, others))
+    }
+
+    /// Like [`Self::split`], but no records stay if they cannot share a proposal with an operation of this size.
+    pub(crate) fn split_for_receipts(
+        &self,
+        planned: &PlannedExports,
+        operation_bytes: usize,
+    ) -> Option<(PlannedExports, Vec<PlannedExports>)> {
+        let (split, group) = (self.split(planned), planned.group);
+        if split.as_ref().map_or(planned, |(own, _)| own).fits_with(operation_bytes) {
+            return split;
+        }
+        let (exports, mut others) =
+            split.map_or_else(|| (planned.exports.clone(), Vec::new()), |(own, others)| (own.exports, others));
+        others.push(PlannedExports { group, exports });
+        Some((PlannedExports { group, exports: Vec::new() }, others))
     }
 
     /// Proposes each record to its group.

@@ -1,4 +1,4 @@
-//! Stores the records of a QoS 2 message exactly once in groups other than its publisher's.
+//! Stores the records of a QoS 2 message exactly once if they are for another group, or too large for its proposal.
 //!
 //! The records are stored with a receipt, then the publisher's group records the packet id, and then the receipt is
 //! released. One of the two therefore detects a resent message at any time. PUBREC waits for the release, so that a new

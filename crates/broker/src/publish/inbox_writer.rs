@@ -133,8 +133,11 @@ impl InboxWriter {
         let probed: Vec<_> =
             others_here.filter(|other| other.probe.should_probe(message.payload.len(), now)).cloned().collect();
         let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, other_groups };
-        let split = exports.and_then(|planned| self.exporter.split(planned));
-        // Records for other groups cannot be atomic with the packet identifier, so they are stored before it.
+        let split = exports.and_then(|planned| match link.group.log.has_format_8() {
+            true => self.exporter.split_for_receipts(planned, accept.bytes()),
+            false => self.exporter.split(planned),
+        });
+        // Records that cannot be atomic with the packet identifier are stored before it.
         let (direct, receipts) = match &split {
             Some((_, others)) => {
                 others.iter().for_each(|part| self.exporter.charge(part));
@@ -198,7 +201,7 @@ impl InboxWriter {
         PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
     }
 
-    /// Stores records that are too large to share a proposal with their message. The result also waits for them.
+    /// Before format 8, stores records that are too large to share a proposal with their message, and waits for them.
     fn store_separately(
         &self,
         from: &Connection,
