@@ -1,4 +1,4 @@
-//! The sinks and sources: clients for Apache Kafka, Apache RocketMQ, HTTP endpoints and other MQTT brokers.
+//! The sinks and sources: clients for PostgreSQL, Kafka, RocketMQ, HTTP endpoints and other MQTT brokers.
 //!
 //! Each implements a trait of [`rollcall_resources::integration`]. They keep no backlog and do not retry: the caller does.
 
@@ -10,6 +10,7 @@ pub mod http;
 pub mod kafka;
 pub mod mqtt;
 mod pipeline;
+pub mod postgres;
 mod progress;
 pub mod rocketmq;
 
@@ -24,6 +25,7 @@ pub fn sink(target: &SinkTarget, context: Context) -> Box<dyn Sink> {
         SinkTarget::Http(settings) => http::sink(settings, context),
         SinkTarget::Kafka(settings) => kafka::sink(settings, context),
         SinkTarget::Mqtt(settings) => mqtt::sink(settings, context),
+        SinkTarget::Postgres(settings) => postgres::sink(settings, context),
         SinkTarget::RocketMq(settings) => rocketmq::sink(settings, context),
     }
 }

@@ -35,15 +35,18 @@ impl Connection {
     /// Runs the statements in one round trip, up to the first error. Returns one result for each. The timeout applies
     /// to each period in which no byte is transferred.
     pub async fn query(&mut self, statements: &[Statement], timeout: Duration) -> Result<Vec<Rows>, Error> {
-        self.pipeline(&[statements], timeout).await?.remove(0).map_err(Error::Server)
+        self.pipeline(&[statements], timeout, |_| true).await?.remove(0).map_err(Error::Server)
     }
 
     /// Like [`Self::query`] for each group, all in one round trip. Use several groups only within a transaction,
     /// because a pooler may otherwise reassign the server between them.
+    ///
+    /// An error that is not expected ends the connection, because every later group might wait for the same timeout.
     pub async fn pipeline(
         &mut self,
         groups: &[&[Statement]],
         timeout: Duration,
+        is_expected: fn(&ServerError) -> bool,
     ) -> Result<Vec<Result<Vec<Rows>, ServerError>>, Error> {
         let mut state = mem::replace(&mut self.state, State::Broken);
         if state == State::Broken {
@@ -61,7 +64,10 @@ impl Connection {
         for group in groups {
             let result;
             (result, state) = self.read_group(group.len(), timeout).await?;
-            results.push(result);
+            match result {
+                Err(error) if !is_expected(&error) => return Err(Error::Server(error)),
+                result => results.push(result),
+            }
         }
         self.wire.shrink();
         self.state = state;

@@ -9,7 +9,7 @@ const FIELD_BYTES_MAX: usize = 400;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
-    /// A statement failed, and the connection still works.
+    /// A statement failed.
     #[error("{0}")]
     Server(ServerError),
     /// The connection failed or could not be opened. A statement that was sent may have taken effect.

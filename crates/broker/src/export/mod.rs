@@ -1,6 +1,7 @@
 //! Applies the rules and the history settings to messages, wills and events, and writes the resulting records to the
 //! spools of the client's inbox group.
 
+mod lookalikes;
 mod near_limit;
 mod oversized;
 mod pinned;
@@ -196,6 +197,7 @@ impl Exporter {
                 false => unchanged.spools.push(history),
             }
         }
+        exports.extend(lookalikes::separate(&mut unchanged, record, &sinks));
         if !unchanged.spools.is_empty() {
             unchanged.record = Arc::new(encode_record(record));
         }

@@ -6,4 +6,5 @@ mod batches;
 mod http;
 mod kafka;
 mod mqtt;
+mod postgres;
 mod rocketmq;

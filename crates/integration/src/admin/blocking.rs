@@ -1,27 +1,32 @@
 //! Lists the records that block a sink, and moves one of them to the dead letters.
 
+use super::connection_test;
 use crate::{
-    Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement, unix_ms,
+    Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement,
+    sink::render::Renderer, unix_ms,
 };
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{
     Advance, Deferred, Health, InboxMaintenance, Outcome, PLACEMENT_FORMAT, SinkSpools, Spool, SpoolChange, SpoolId,
 };
 use rollcall_raft::{SpoolPage, read_spool};
-use rollcall_resources::integration::{BlockingRecord, DeadLetter, IntegrationError, decode_record};
+use rollcall_resources::integration::{BlockingRecord, DeadLetter, IntegrationError, SinkTarget, decode_record};
 use rollcall_types::EncodedRecord;
 use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// A record without an error is listed once it has waited this long, as it does for a silent target.
 const WAIT_MS_MIN: u64 = 5_000;
 /// How long a skip waits for a compaction to return its record to the head.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(3);
+/// It allows for ending the transaction in which the record is stuck.
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(6);
 const SKIP_REASON: &str = "skipped by an operator";
 
 /// The oldest pending record of a sink in one group.
 struct Oldest {
     position: String,
+    sequence: u64,
     record: EncodedRecord,
     error: Option<String>,
     pending: u64,
@@ -71,7 +76,7 @@ async fn read_oldest(node: &Integration, group: &GroupSpools, sink: &str) -> Res
     let position = format!("{}-{}-{}-{sequence}", group.group.0, spools.main.number, spools.main.created_ms);
     let is_at_head = compaction_mark::moved_oldest(&spools.retries).is_none();
     let advance = is_at_head.then(|| Advance { spool: id, number, from, to, moved: Vec::new() });
-    Ok(Some(Oldest { position, record, error: error_of(&spools.main), pending: spools.pending(), advance }))
+    Ok(Some(Oldest { position, sequence, record, error: error_of(&spools.main), pending: spools.pending(), advance }))
 }
 
 /// Returns true if the group's records only wait for the backlog from before a move. Skipping one would not help.
@@ -113,15 +118,37 @@ pub(super) async fn skip(node: &Integration, sink: &str, position: &str) -> Resu
     Ok(())
 }
 
+/// A PostgreSQL sink may have written a record that is still pending. A retry of its dead letter would write it again.
+async fn skip_in_database(
+    node: &Integration,
+    group: &GroupSpools,
+    sink: &str,
+    (sequence, record): (u64, &EncodedRecord),
+    reason: &str,
+) -> Result<(), IntegrationError> {
+    let settings = node.sinks.load().get(sink).cloned().ok_or(IntegrationError::NotFound)?;
+    let SinkTarget::Postgres(target) = &settings.target else { return Ok(()) };
+    let spool = SinkSpools::of(&group.spools, sink).main;
+    let renderer = Renderer::new((&*node.config.cluster_id, group.group), sink, settings.clone(), &spool);
+    let Ok(record) = renderer.render(sequence, record) else { return Ok(()) };
+    let skipped = rollcall_connectors::postgres::skip(target, connection_test::context(node, sink), &record, reason);
+    match timeout(DATABASE_TIMEOUT, skipped).await {
+        Ok(Ok(true)) => Ok(()),
+        Ok(Ok(false)) => Err(IntegrationError::NotBlocking),
+        _ => Err(IntegrationError::TargetUnavailable),
+    }
+}
+
 /// Returns false if the record may have moved in a compaction.
 async fn try_skip(node: &Integration, sink: &str, position: &str) -> Result<bool, IntegrationError> {
     let groups = groups_of(node, sink).await?;
     let group = groups.iter().find(|group| position.starts_with(&format!("{}-", group.group.0)));
     let group = group.ok_or(IntegrationError::NotBlocking)?;
     let oldest = read_oldest(node, group, sink).await?.filter(|oldest| oldest.position == position);
-    let Oldest { record, error, advance, .. } = oldest.ok_or(IntegrationError::NotBlocking)?;
+    let Oldest { sequence, record, error, advance, .. } = oldest.ok_or(IntegrationError::NotBlocking)?;
     let Some(mut advance) = advance else { return Ok(false) };
     let reason = error.map_or_else(|| SKIP_REASON.to_owned(), |error| format!("{SKIP_REASON}: {error}"));
+    skip_in_database(node, group, sink, (sequence, &record), &reason).await?;
     advance.moved.push(Arc::new(DeadLetter { failed_at_ms: unix_ms(), reason, record }.encode()));
     let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance)));
     match node.replication.inboxes().propose_maintenance(group.group, change).await {

@@ -11,20 +11,28 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// A slower failure counts as a timeout, which another client id would not avoid.
 const REFUSAL_TIME_MAX: Duration = Duration::from_secs(4);
 
-pub(super) async fn run(node: &Integration, name: &str, settings: ConnectorSettings) -> Result<(), ConnectorError> {
-    let (config, settings) = (&node.config, connection_owner(node, settings)?);
-    let context = Context {
+/// Returns the context for a connection that serves one request.
+pub(super) fn context(node: &Integration, name: &str) -> Context {
+    let config = &node.config;
+    Context {
         cluster_id: config.cluster_id.clone(),
         name: name.into(),
         // No inbox group has this number, so the test does not take over the session of a running connector.
         instance: u16::MAX,
         secrets_dir: config.secrets_dir.clone(),
         discovered: Arc::default(),
-    };
+    }
+}
+
+pub(super) async fn run(node: &Integration, name: &str, settings: ConnectorSettings) -> Result<(), ConnectorError> {
+    let (context, settings) = (context(node, name), connection_owner(node, settings)?);
     let check = async {
         let began = Instant::now();
         let result = match &settings {
-            ConnectorSettings::Sink(sink) => rollcall_connectors::sink(&sink.target, context.clone()).check().await,
+            ConnectorSettings::Sink(sink) => match &sink.target {
+                SinkTarget::Postgres(target) => rollcall_connectors::postgres::test(target, context.clone()).await,
+                target => rollcall_connectors::sink(target, context.clone()).check().await,
+            },
             ConnectorSettings::Source(source) => {
                 rollcall_connectors::source(&source.target, context.clone()).check().await
             }

@@ -11,7 +11,7 @@ mod key_checkpoint;
 mod log;
 mod rate_limit;
 mod refusals;
-mod render;
+pub(crate) mod render;
 pub(crate) mod retained_journal;
 mod retry_spool;
 mod sender;

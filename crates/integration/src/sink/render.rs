@@ -5,7 +5,7 @@ use rollcall_resources::integration::{CompiledSink, SinkRecord, decode_deliverab
 use rollcall_types::{EncodedRecord, InboxGroup};
 use std::sync::Arc;
 
-pub(super) struct Renderer {
+pub(crate) struct Renderer {
     settings: Arc<CompiledSink>,
     stream: Arc<str>,
     via: Arc<str>,
@@ -13,13 +13,13 @@ pub(super) struct Renderer {
 
 impl Renderer {
     /// The sink's own spool names the stream, also for deferred records.
-    pub(super) fn new(origin: (&str, InboxGroup), name: &str, settings: Arc<CompiledSink>, spool: &Spool) -> Self {
+    pub(crate) fn new(origin: (&str, InboxGroup), name: &str, settings: Arc<CompiledSink>, spool: &Spool) -> Self {
         let (cluster_id, group) = origin;
         let stream = format!("{}-{}-{}", group.0, spool.number, spool.created_ms).into();
         Renderer { settings, stream, via: format!("{cluster_id}/{name}").into() }
     }
 
-    pub(super) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {
+    pub(crate) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {
         let record = decode_deliverable(encoded)?;
         let request = self.settings.render_request(&record)?;
         let (topic, key, record) = self.settings.render(record)?;

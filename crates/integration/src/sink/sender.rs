@@ -78,6 +78,10 @@ impl Sender {
         self.connectors.main.check().await
     }
 
+    pub(super) fn set_removed_before(&mut self, sequence: u64) {
+        self.connectors.main.set_removed_before(sequence);
+    }
+
     /// Returns `None` if the whole batch continues in the background.
     pub(super) async fn send(&mut self, batch: Vec<SinkRecord>, is_retry: bool) -> Option<Sent> {
         let began = Instant::now();

@@ -196,6 +196,7 @@ impl<L: SinkLog> Delivery<L> {
             let removal = self.window.removal(Defer::Nothing);
             self.commit(spool, removal).await;
         }
+        self.sender.set_removed_before(if self.retry_spool.is_empty() { spool.head.sequence } else { 0 });
         if let Some(sent) = self.sender.send(batch, is_retry).await {
             self.finish_send(sent);
         }

@@ -1,0 +1,23 @@
+//! Keeps a publisher's payload from passing for a rule's output, whose `clientid` a PostgreSQL sink would trust.
+
+use rollcall_inbox::{Export, SpoolId};
+use rollcall_resources::integration::{CompiledSink, SinkTarget, encode_record, is_rule_output};
+use rollcall_types::Record;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// Moves the PostgreSQL sinks of such a message from `unchanged` to a copy without the mark of an output.
+pub(super) fn separate(
+    unchanged: &mut Export,
+    record: &Record,
+    sinks: &BTreeMap<Arc<str>, Arc<CompiledSink>>,
+) -> Option<Export> {
+    is_rule_output(&record.message).then_some(())?;
+    let is_postgres = |spool: &mut SpoolId| {
+        let SpoolId::Sink(name) = spool else { return false };
+        sinks.get(&**name).is_some_and(|sink| matches!(sink.target, SinkTarget::Postgres(_)))
+    };
+    let spools: Vec<_> = unchanged.spools.extract_if(.., is_postgres).collect();
+    let mut copy = (!spools.is_empty()).then(|| record.clone())?;
+    Arc::make_mut(&mut copy.message).properties.utf8_payload = false;
+    Some(Export { record: Arc::new(encode_record(&copy)), unix_ms: unchanged.unix_ms, spools, dropped: Vec::new() })
+}

@@ -1,0 +1,115 @@
+//! Reads the columns of the sink's table, and creates the table if the settings describe it.
+
+use super::{
+    convert::ColumnType,
+    failure::Failure,
+    transaction::{Transaction, statement},
+};
+use rollcall_postgres::{Error, Rows, Statement, quote_identifier};
+use rollcall_resources::integration::{PostgresSinkSettings, TableName};
+
+/// Concurrent `CREATE TABLE IF NOT EXISTS` statements can fail.
+pub(super) const CREATION_LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('rollcall: create a table', 0))";
+
+/// Changes with every column. It is much cheaper than [`COLUMNS`].
+const VERSION: &str =
+    "SELECT sum(xmin::text::bigint) AS version FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0";
+
+/// Follows domains and arrays to their base types.
+const COLUMNS: &str = "\
+SELECT attname AS name, base.*, attgenerated <> '' AS is_generated, \
+ attidentity <> '' OR pg_get_expr(adbin, adrelid) LIKE 'nextval(%' AS is_serial, atthasdef AS has_default, \
+ has_column_privilege(attrelid, attnum, 'INSERT') AS is_granted, \
+ pg_column_is_updatable(attrelid, attnum, true) AS is_updatable \
+FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum), LATERAL (\
+ WITH RECURSIVE chain(id, depth, is_array) AS (SELECT atttypid, 0, false UNION ALL \
+ SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, depth + 1, is_array OR typtype <> 'd' \
+ FROM chain JOIN pg_type ON oid = id WHERE typtype = 'd' OR typcategory = 'A') \
+ SELECT (SELECT typname FROM pg_type WHERE oid = id) AS type, is_array FROM chain ORDER BY depth DESC LIMIT 1) base \
+WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+#[derive(Clone)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) value_type: ColumnType,
+    pub(super) has_default: bool,
+    pub(super) is_generated: bool,
+    /// False if the database numbers or computes the column, or if the user may only write others.
+    pub(super) is_mapped_by_name: bool,
+}
+
+pub(super) struct Table {
+    /// Quoted for SQL.
+    pub(super) name: String,
+    pub(super) columns: Vec<Column>,
+    version: Rows,
+}
+
+impl Table {
+    pub(super) fn version_query(&self) -> Statement {
+        statement(VERSION, [&self.name])
+    }
+
+    pub(super) fn has_version(&self, result: &Rows) -> bool {
+        self.version == *result
+    }
+
+    /// Prefers the exact name to one that differs in case or has quotes.
+    pub(super) fn column(&self, name: &str) -> Result<&Column, Failure> {
+        let is_similar = |one: &&Column| one.name.eq_ignore_ascii_case(name) || quote_identifier(&one.name) == name;
+        let found = self.columns.iter().find(|one| one.name == name).or_else(|| self.columns.iter().find(is_similar));
+        found.ok_or_else(|| {
+            let names: Vec<_> = self.columns.iter().map(|column| column.name.as_str()).collect();
+            Failure(format!("the table {} has no column {name:?}; it has {}", self.name, names.join(", ")))
+        })
+    }
+}
+
+/// Begins a transaction.
+pub(super) async fn find_or_create(
+    transaction: &mut Transaction<'_>,
+    settings: &PostgresSinkSettings,
+) -> Result<Table, Failure> {
+    let name = TableName::parse(&settings.table)?.to_string();
+    let describe = [statement(VERSION, [&name]), statement(COLUMNS, [&name])];
+    let mut results = transaction.begin(describe.clone()).await?;
+    if results[1].rows.is_empty() && !settings.create_table.is_empty() {
+        let create = create_statement(&name, settings);
+        transaction.query(&[CREATION_LOCK.into(), create.as_str().into()]).await.map_err(|error| match error {
+            Error::Server(error) => {
+                Failure(format!("cannot create the table: {error}. An administrator can run: {create};"))
+            }
+            other => other.into(),
+        })?;
+        results = transaction.query(&describe).await?;
+    }
+    if results[1].rows.is_empty() {
+        let advice = "create it, or check its schema; a name with capitals needs double quotes";
+        return Err(Failure(format!("the table {name} does not exist; {advice}")));
+    }
+    Ok(Table { name, columns: columns_of(&results[1]), version: results.remove(0) })
+}
+
+fn columns_of(rows: &Rows) -> Vec<Column> {
+    let is = |row, flag| rows.get(row, flag) == Some("t");
+    // A flag that no column has shows nothing: a view may have an insert trigger, and a missing grant has its own error.
+    let required =
+        ["is_granted", "is_updatable"].map(|flag| (0..rows.rows.len()).any(|row| is(row, flag)).then_some(flag));
+    let column = |row| Column {
+        name: rows.get(row, "name").unwrap_or_default().to_owned(),
+        value_type: ColumnType::new(rows.get(row, "type").unwrap_or_default(), is(row, "is_array")),
+        has_default: is(row, "has_default"),
+        is_generated: is(row, "is_generated"),
+        is_mapped_by_name: !is(row, "is_generated")
+            && !is(row, "is_serial")
+            && required.into_iter().flatten().all(|flag| is(row, flag)),
+    };
+    (0..rows.rows.len()).map(column).collect()
+}
+
+fn create_statement(name: &str, settings: &PostgresSinkSettings) -> String {
+    let columns = settings.create_table.iter().map(|one| format!("{} {}", quote_identifier(&one.name), one.sql_type));
+    let key: Vec<_> = settings.upsert_key.iter().map(|column| quote_identifier(column)).collect();
+    let parts: Vec<_> = columns.chain((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", key.join(", ")))).collect();
+    format!("CREATE TABLE IF NOT EXISTS {name} ({})", parts.join(", "))
+}

@@ -1,0 +1,70 @@
+//! Distinguishes the errors of one row, which becomes a dead letter, from outages, which are retried.
+
+use rollcall_postgres::{Error, ServerError};
+
+pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
+/// SQLSTATE prefixes: connection, exhausted sequence, transaction state, deadlock, resources, locks, shutdown, I/O.
+const OUTAGES: [&str; 8] = ["08", "2200H", "25", "40", "53", "55", "57", "58"];
+/// Cardinality, data, constraints, triggers, a view's check option, size limits, PL/pgSQL.
+const ROW_ERRORS: [&str; 7] = ["21", "22", "23", "27", "44", "54", "P0"];
+/// `RAISE` in a trigger with any code, and row-level security, whose code is that of a missing privilege.
+const ROW_ROUTINES: [&str; 2] = ["exec_stmt_raise", "ExecWithCheckOptions"];
+/// The protection against transaction id wraparound, and a full table. Both have the code of a size limit.
+const OUTAGE_ROUTINES: [&str; 3] = ["GetNewTransactionId", "GetNewMultiXactId", "mdextend"];
+
+pub(super) fn is_due_to_row(error: &ServerError) -> bool {
+    let has_code = |prefixes: &[&str]| prefixes.iter().any(|prefix| error.code.starts_with(prefix));
+    // Some types report invalid input as a syntax error or an internal error.
+    let is_invalid_input = error.context.contains("portal parameter $");
+    !has_code(&OUTAGES)
+        && !OUTAGE_ROUTINES.contains(&&*error.routine)
+        && (has_code(&ROW_ERRORS) || ROW_ROUTINES.contains(&&*error.routine) || is_invalid_input)
+}
+
+/// The cause of an outage, for operators.
+#[derive(Debug)]
+pub(super) struct Failure(pub(super) String);
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let Error::Server(error) = error else { return Failure(error.to_string()) };
+        let advice = match error.code.as_str() {
+            "42501" => {
+                "; the user needs INSERT, for an upsert also SELECT and UPDATE, and USAGE on schema and sequences"
+            }
+            "42P10" => "; upsert_key must list the columns of a primary key or unique index",
+            LOCK_NOT_AVAILABLE => "; another session has locked the table or a row",
+            _ => "",
+        };
+        Failure(format!("{error}{advice}"))
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(problem: &str) -> Self {
+        Failure(problem.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_that_every_row_would_get_is_an_outage() {
+        for (code, routine, expected) in [
+            ("22003", "", true),
+            ("2200H", "", false),
+            ("54000", "_bt_check_third_page", true),
+            ("54000", "GetNewTransactionId", false),
+            ("42501", "ExecWithCheckOptions", true),
+            ("42501", "aclcheck_error", false),
+            ("AB123", "exec_stmt_raise", true),
+            ("40001", "exec_stmt_raise", false),
+            ("53100", "", false),
+        ] {
+            let error = ServerError { code: code.into(), routine: routine.into(), ..ServerError::default() };
+            assert_eq!(is_due_to_row(&error), expected, "{code} {routine}");
+        }
+    }
+}

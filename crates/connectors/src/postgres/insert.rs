@@ -1,0 +1,108 @@
+//! Builds the `INSERT` statements for rows. Their values are always parameters.
+
+use super::mapping::{Cells, Mapping};
+use rollcall_postgres::{PARAMETERS_MAX, Parameter, Statement};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+};
+
+/// Consecutive statements of this size share one plan, which is faster than planning a larger one.
+const STATEMENT_ROWS_MAX: usize = 50;
+
+pub(super) struct Row {
+    /// The record's position in its batch.
+    pub(super) index: usize,
+    pub(super) cells: Cells,
+}
+
+impl Row {
+    fn key<'a>(&'a self, mapping: &Mapping) -> Vec<&'a Option<Parameter>> {
+        mapping.key.iter().map(|column| &self.cells[*column]).collect()
+    }
+
+    /// Takes the number of a parameter in a statement that has only this row.
+    pub(super) fn column_of_parameter(&self, number: usize) -> Option<usize> {
+        let has_parameter = |column: &usize| !matches!(self.cells[*column], None | Some(Parameter::Null));
+        (0..self.cells.len()).filter(has_parameter).nth(number.checked_sub(1)?)
+    }
+
+    fn has_same_columns(&self, other: &Row) -> bool {
+        self.cells.iter().map(Option::is_some).eq(other.cells.iter().map(Option::is_some))
+    }
+}
+
+/// Puts the first row of every key first, then the second ones, and so on. Statements can then be large although each
+/// may have a key only once. Keys are sorted, so that streams with common keys cannot deadlock.
+pub(super) fn order<'a>(mapping: &Mapping, rows: &'a [Row]) -> Vec<&'a Row> {
+    let (mut ordered, mut counts) = (Vec::from_iter(rows), BTreeMap::new());
+    // With a generated key column, rows that differ here may still have the same key.
+    if !mapping.key.is_empty() && mapping.key.len() == mapping.key_names.len() {
+        let rank = |row: &'a Row| {
+            let round = counts.entry(row.key(mapping)).and_modify(|count| *count += 1).or_insert(0_usize);
+            ((*round, row.key(mapping)), row)
+        };
+        ordered = rows.iter().map(rank).collect::<BTreeMap<_, _>>().into_values().collect();
+    }
+    ordered
+}
+
+/// Splits the rows into those of each statement.
+pub(super) fn split<'a>(mapping: &Mapping, mut rows: &'a [&'a Row]) -> Vec<&'a [&'a Row]> {
+    let (mut parts, rows_max) = (Vec::new(), STATEMENT_ROWS_MAX.min(PARAMETERS_MAX / mapping.columns.len()).max(1));
+    while let Some(first) = rows.first() {
+        let mut keys = BTreeSet::new();
+        let fits = |row: &&'a Row| {
+            mapping.key_names.is_empty() || (row.has_same_columns(first) && keys.insert(row.key(mapping)))
+        };
+        let (part, rest) = rows.split_at(rows.iter().copied().take(rows_max).take_while(fits).count());
+        parts.push(part);
+        rows = rest;
+    }
+    parts
+}
+
+pub(super) fn statement(mapping: &Mapping, rows: &[&Row]) -> Statement {
+    let is_used = |column: &usize| rows.iter().any(|row| row.cells[*column].is_some());
+    let columns: Vec<_> = (0..mapping.columns.len()).filter(is_used).collect();
+    let names: Vec<_> = columns.iter().map(|column| mapping.columns[*column].sql_name.as_str()).collect();
+    let (mut values, mut parameters) = (String::new(), Vec::with_capacity(rows.len() * columns.len()));
+    for row in rows {
+        let mut separator = if values.is_empty() { "(" } else { ",(" };
+        for column in &columns {
+            values += std::mem::replace(&mut separator, ",");
+            match &row.cells[*column] {
+                None | Some(Parameter::Null) => values += "DEFAULT",
+                Some(value) => {
+                    parameters.push(value.clone());
+                    let _ = write!(values, "${}", parameters.len());
+                }
+            }
+        }
+        values.push(')');
+    }
+    let (table, list, conflict) = (&mapping.table.name, names.join(","), on_conflict(mapping, &names));
+    let sql = format!("INSERT INTO {table} AS t ({list}) OVERRIDING SYSTEM VALUE VALUES {values}{conflict}");
+    Statement::with_parameters(sql, parameters)
+}
+
+fn on_conflict(mapping: &Mapping, names: &[&str]) -> String {
+    let key = mapping.key_names.join(",");
+    if key.is_empty() {
+        return String::new();
+    }
+    let updated = names.iter().filter(|name| !mapping.key_names.iter().any(|key| key == *name));
+    let updates = updated.map(|name| format!("{name} = excluded.{name}")).collect::<Vec<_>>().join(",");
+    if updates.is_empty() {
+        return format!(" ON CONFLICT ({key}) DO NOTHING");
+    }
+    let condition =
+        mapping.version_name.as_ref().map(|name| format!(" WHERE t.{name} IS NULL OR t.{name} <= excluded.{name}"));
+    format!(" ON CONFLICT ({key}) DO UPDATE SET {updates}{}", condition.unwrap_or_default())
+}
+
+/// Checks the privileges, the columns and the key without writing a row.
+pub(super) fn explain(mapping: &Mapping) -> Statement {
+    let row = Row { index: 0, cells: vec![Some(Parameter::Null); mapping.columns.len()] };
+    format!("EXPLAIN {}", statement(mapping, &[&row]).sql()).as_str().into()
+}

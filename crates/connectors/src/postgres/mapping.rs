@@ -1,0 +1,100 @@
+//! Decides which field each column gets, and turns records into rows.
+
+use super::{
+    catalog::{Column, Table},
+    convert::Value,
+    failure::Failure,
+    fields::Fields,
+};
+use rollcall_postgres::{Parameter, quote_identifier};
+use rollcall_resources::integration::{FieldPath, PostgresSinkSettings};
+use rollcall_types::Record;
+
+/// One value for each mapped column. `Null` stands for the default. So does `None`, but an upsert leaves that column.
+pub(super) type Cells = Vec<Option<Parameter>>;
+
+pub(super) struct MappedColumn {
+    pub(super) sql_name: String,
+    column: Column,
+    field: FieldPath,
+}
+
+pub(super) struct Mapping {
+    pub(super) table: Table,
+    /// Never empty.
+    pub(super) columns: Vec<MappedColumn>,
+    /// The quoted names of the upsert's key, and the indexes of those that are mapped. A key column may be generated.
+    pub(super) key_names: Vec<String>,
+    pub(super) key: Vec<usize>,
+    pub(super) version_name: Option<String>,
+    is_by_name: bool,
+    has_json_template: bool,
+}
+
+impl Mapping {
+    pub(super) fn new(table: Table, settings: &PostgresSinkSettings) -> Result<Self, Failure> {
+        let sql_name = |name: &String| table.column(name).map(|column| quote_identifier(&column.name));
+        let key_names = settings.upsert_key.iter().map(sql_name).collect::<Result<Vec<_>, _>>()?;
+        let version_name = settings.upsert_version.as_ref().map(sql_name).transpose()?;
+        let mut configured = Vec::new();
+        for (name, field) in &settings.columns {
+            if table.column(name)?.is_generated {
+                return Err(Failure(format!("the column {name:?} is generated; remove it from columns")));
+            }
+            configured.push((sql_name(name)?, FieldPath::parse(field)?));
+        }
+        let is_by_name = configured.is_empty();
+        let map = |column: &Column| {
+            let sql_name = quote_identifier(&column.name);
+            let is_needed = !column.is_generated && key_names.iter().chain(&version_name).any(|name| *name == sql_name);
+            let field = match configured.iter().find(|(name, _)| *name == sql_name) {
+                Some((_, field)) => field.clone(),
+                None if is_needed || (is_by_name && column.is_mapped_by_name) => {
+                    FieldPath { keys: vec![column.name.clone()], is_variable: false }
+                }
+                None => return None,
+            };
+            Some(MappedColumn { sql_name, column: column.clone(), field })
+        };
+        let columns: Vec<_> = table.columns.iter().filter_map(map).collect();
+        if columns.is_empty() {
+            return Err(Failure(format!("the database fills every column of {}; set columns", table.name)));
+        }
+        let key = (0..columns.len()).filter(|index| key_names.contains(&columns[*index].sql_name)).collect();
+        let has_json_template = settings.has_json_template;
+        Ok(Mapping { table, columns, key_names, key, version_name, is_by_name, has_json_template })
+    }
+
+    /// Fails with the reason for a dead letter.
+    pub(super) fn cells(&self, record: &Record) -> Result<Cells, String> {
+        let fields = Fields::new(record, self.has_json_template);
+        let mut cells = Vec::with_capacity(self.columns.len());
+        for mapped in &self.columns {
+            let value = if self.is_by_name { mapped.find_by_name(&fields, record) } else { fields.get(&mapped.field) };
+            let cell = value.map(|value| mapped.column.value_type.convert(&value)).transpose();
+            cells.push(cell.map_err(|problem| format!("column {}: {problem}", mapped.sql_name))?);
+        }
+        if cells.iter().all(Option::is_none) {
+            return Err(format!(
+                "the record has no field for any column of {}; check the rule and columns",
+                self.table.name
+            ));
+        }
+        for cell in cells.iter_mut().filter(|_| !self.is_by_name) {
+            cell.get_or_insert(Parameter::Null);
+        }
+        Ok(cells)
+    }
+}
+
+impl MappedColumn {
+    fn find_by_name<'a>(&self, fields: &'a Fields<'_>, record: &'a Record) -> Option<Value<'a>> {
+        let Column { name, value_type, has_default, .. } = &self.column;
+        // Such a column is the table's own key, and not meant for the id of the message.
+        if name.eq_ignore_ascii_case("id") && (*has_default || !value_type.is_text()) {
+            return fields.own_id(&self.field);
+        }
+        let is_client_id = name == "client_id" && value_type.is_text();
+        fields.get(&self.field).or_else(|| is_client_id.then(|| Value::Text(record.client_id.as_str().into())))
+    }
+}

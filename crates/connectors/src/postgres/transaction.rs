@@ -1,0 +1,83 @@
+//! Begins and ends transactions on a borrowed connection. All settings are local to them, as poolers require.
+
+use super::failure::{Failure, is_due_to_row};
+use rollcall_postgres::{Error, PooledConnection, Rows, ServerError, Statement};
+use rollcall_resources::integration::ConnectorError;
+use std::time::Duration;
+use tokio::sync::SemaphorePermit;
+
+/// The longest wait for statements that write no rows.
+pub(super) const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this wait for a lock, the connection is freed for other streams.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An asynchronous commit could be lost after its records have left the spool.
+const SETTINGS: &str = "\
+SELECT current_setting('transaction_read_only') AS read_only, set_config('lock_timeout', $1, true), \
+set_config('statement_timeout', $2, true), set_config('idle_in_transaction_session_timeout', $2, true), \
+set_config('client_min_messages', 'error', true), \
+set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'local'), true)";
+
+pub(super) fn statement<const N: usize>(sql: &str, parameters: [&str; N]) -> Statement {
+    Statement::new(sql, parameters.map(|text| Some(text.to_owned())).into())
+}
+
+pub(super) struct Transaction<'a> {
+    connection: PooledConnection<'a>,
+    _permit: SemaphorePermit<'a>,
+    timeout: Duration,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn new(connection: PooledConnection<'a>, permit: SemaphorePermit<'a>, timeout: Duration) -> Self {
+        Transaction { connection, _permit: permit, timeout }
+    }
+
+    /// Runs `first` in the same round trip, and returns its results.
+    pub(super) async fn begin(&mut self, first: impl Into<Vec<Statement>>) -> Result<Vec<Rows>, Error> {
+        let [lock, other] = [LOCK_TIMEOUT.min(self.timeout / 2), self.timeout].map(|one| one.as_millis().to_string());
+        // At a stricter level, a position that is read after its lock could be outdated.
+        let mut statements = vec!["BEGIN ISOLATION LEVEL READ COMMITTED".into(), statement(SETTINGS, [&lock, &other])];
+        statements.extend(first.into());
+        let mut results = self.query(&statements).await?;
+        if results[1].get(0, "read_only") == Some("on") {
+            // After a failover, a new connection may reach the primary.
+            self.connection.close();
+            return Err(Error::Connection("the database is read-only; use the address of the primary".to_owned()));
+        }
+        Ok(results.split_off(2))
+    }
+
+    pub(super) async fn query(&mut self, statements: &[Statement]) -> Result<Vec<Rows>, Error> {
+        self.connection.query(statements, self.timeout.min(CONTROL_TIMEOUT)).await
+    }
+
+    /// Returns the error of each group, or fails at the first one that is not due to a row.
+    pub(super) async fn pipeline(&mut self, groups: &[Vec<Statement>]) -> Result<Vec<Option<ServerError>>, Error> {
+        let groups: Vec<_> = groups.iter().map(Vec::as_slice).collect();
+        Ok(self.connection.pipeline(&groups, self.timeout, is_due_to_row).await?.into_iter().map(Result::err).collect())
+    }
+
+    /// Runs `last` in the same round trip.
+    pub(super) async fn commit(&mut self, last: impl Into<Vec<Statement>>) -> Result<(), Error> {
+        let mut statements = last.into();
+        statements.push("COMMIT".into());
+        self.connection.query(&statements, self.timeout).await.map(drop)
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.connection.is_in_transaction()
+    }
+
+    pub(super) async fn roll_back(&mut self) -> Result<(), Error> {
+        self.query(&["ROLLBACK".into()]).await.map(drop)
+    }
+
+    /// Rolls back what is not committed, so that the connection can be used again.
+    pub(super) async fn finish<T>(mut self, result: Result<T, Failure>) -> Result<T, ConnectorError> {
+        if self.is_open() {
+            drop(self.roll_back().await);
+        }
+        result.map_err(|failure| ConnectorError::new(failure.0))
+    }
+}

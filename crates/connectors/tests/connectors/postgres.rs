@@ -1,0 +1,74 @@
+//! The PostgreSQL sink against a real server.
+
+mod access;
+mod positions;
+mod rows;
+
+use crate::batches::{context, record, send, settings};
+use rollcall_connectors::postgres;
+use rollcall_resources::integration::{PostgresSinkSettings, Sink, SinkRecord};
+use rollcall_test_servers::{DATABASE, PASSWORD, PgBouncer, Postgres, PostgresOptions, USERNAME};
+use serde_json::{Value, json};
+
+/// A server, and the address through which sinks reach it.
+struct Target {
+    server: Postgres,
+    address: String,
+}
+
+impl Target {
+    fn start(options: &PostgresOptions) -> Option<Self> {
+        Postgres::start("the PostgreSQL sink", options).map(|server| Target { address: server.address(), server })
+    }
+
+    fn sql(&self, sql: &str) -> String {
+        self.server.query(sql).trim_end().to_owned()
+    }
+
+    fn settings(&self, table: &str, more: Value) -> PostgresSinkSettings {
+        let url = format!("postgres://{}/{DATABASE}", self.address);
+        settings(json!({"url": url, "username": USERNAME, "password": PASSWORD, "table": table}), more)
+    }
+
+    fn sink(&self, table: &str, more: Value) -> Box<dyn Sink> {
+        postgres::sink(&self.settings(table, more), context())
+    }
+
+    /// Sends a batch as a new leader would, and returns the rejections.
+    async fn write(&self, table: &str, batch: &[SinkRecord]) -> Vec<(usize, String)> {
+        send(&mut *self.sink(table, json!({})), batch).await
+    }
+
+    fn numbers(&self, table: &str) -> String {
+        self.sql(&format!("SELECT string_agg(n::text, ' ' ORDER BY n) FROM {table}"))
+    }
+}
+
+/// Returns the first records of a new stream.
+fn stream<P: Into<Vec<u8>>>(payloads: impl IntoIterator<Item = P>) -> Vec<SinkRecord> {
+    let name = rand::random::<u64>().to_string();
+    let numbered =
+        |(payload, sequence)| SinkRecord { stream: name.as_str().into(), sequence, ..record("", "", payload) };
+    payloads.into_iter().zip(0..).map(numbered).collect()
+}
+
+fn numbers(values: impl IntoIterator<Item = i64>) -> Vec<SinkRecord> {
+    stream(values.into_iter().map(|n| json!({"n": n}).to_string()))
+}
+
+#[tokio::test]
+async fn records_become_rows_exactly_once_through_pgbouncer() {
+    let Some(mut target) = Target::start(&PostgresOptions::default()) else { return };
+    let pooler = PgBouncer::start("the PostgreSQL sink behind a pooler", &target.server);
+    target.address = pooler.as_ref().map_or(target.address, PgBouncer::address);
+    rows::values_are_converted_to_the_types_of_their_columns(&target).await;
+    rows::columns_get_the_fields_with_their_names(&target).await;
+    rows::a_rejected_row_does_not_affect_its_batch(&target).await;
+    rows::an_upsert_keeps_the_last_record_of_each_key(&target).await;
+    rows::views_and_quoted_names_work(&target).await;
+    positions::a_repeated_record_gets_its_first_outcome(&target).await;
+    positions::a_changed_or_missing_table_repeats_and_loses_nothing(&target).await;
+    positions::other_records_with_the_same_numbers_are_new(&target).await;
+    positions::only_an_unwritten_record_can_be_skipped(&target).await;
+    positions::a_stuck_leader_does_not_block_its_successor(&target).await;
+}

@@ -1,0 +1,68 @@
+//! Logins, TLS, privileges and the number of connections.
+
+use super::{Target, numbers};
+use crate::batches::{WRONG_PASSWORD, assert_unusable, context, identity, send, send_with_retries};
+use futures_util::future::join_all;
+use rollcall_connectors::{Context, postgres};
+use rollcall_test_servers::{DATABASE, PASSWORD, PostgresOptions, free_port};
+use serde_json::json;
+
+#[tokio::test]
+async fn a_sink_needs_few_privileges_and_connections_and_explains_failures() {
+    let tls = identity();
+    let hba = vec!["hostssl all writer 127.0.0.1/32 md5".to_owned(), "host all writer 127.0.0.1/32 reject".to_owned()];
+    let options = PostgresOptions { tls: Some(tls.clone()), hba, ..PostgresOptions::default() };
+    let Some(mut target) = Target::start(&options) else { return };
+    target.sql("CREATE SCHEMA iot; CREATE TABLE iot.data (n int, topic text)");
+    target.server.admin_query(&format!(
+        "CREATE ROLE reader LOGIN PASSWORD '{PASSWORD}'; ALTER ROLE reader SET default_transaction_read_only = on;
+         SET password_encryption = md5; CREATE ROLE writer LOGIN PASSWORD '{PASSWORD}';
+         GRANT USAGE ON SCHEMA iot TO writer, reader"
+    ));
+    each_failure_names_its_cause(&target, &tls.certificate).await;
+    a_user_with_only_insert_gets_the_statements_for_the_position_table(&target, &tls.certificate).await;
+    many_sinks_share_connections_and_survive_a_restart(&mut target).await;
+}
+
+async fn each_failure_names_its_cause(target: &Target, ca: &str) {
+    let by_name = format!("postgres://localhost:{}/{DATABASE}", target.server.port());
+    for (more, phrase) in [
+        (json!({"url": format!("postgres://127.0.0.1:{}", free_port())}), "connection refused"),
+        (json!({"url": format!("postgres://{}/other", target.address)}), "database \"other\" does not exist"),
+        (json!({"password": WRONG_PASSWORD}), "password authentication failed"),
+        (json!({"password": null}), "requires a password"),
+        (json!({"tls": {}}), "set tls.ca"),
+        (json!({"url": by_name, "tls": {"ca": ca}}), "not valid for name"),
+        (json!({"username": "reader"}), "read-only"),
+        (json!({"table": "data"}), "does not exist"),
+        (json!({"columns": {"m": "n"}}), "it has n, topic"),
+        (json!({"upsert_key": ["n"]}), "unique index"),
+    ] {
+        assert_unusable(target.sink("iot.data", more), phrase).await;
+    }
+    let creating = target.settings("iot.new", json!({"create_table": [{"name": "n", "type": "bigint"}]}));
+    assert_eq!(postgres::test(&creating, context()).await, Ok(()));
+    assert_eq!(target.sql("SELECT tablename FROM pg_tables WHERE schemaname IN ('iot', 'public')"), "data");
+}
+
+async fn a_user_with_only_insert_gets_the_statements_for_the_position_table(target: &Target, ca: &str) {
+    let mut sink = target.sink("iot.data", json!({"username": "writer", "tls": {"ca": ca}}));
+    let error = sink.check().await.unwrap_err().message;
+    target.sql(error.split_once("can run: ").expect(&error).1);
+    assert!(sink.check().await.unwrap_err().message.contains("permission denied for table data"));
+    target.sql("GRANT INSERT (n) ON iot.data TO writer");
+    assert_eq!(send(&mut *sink, &numbers([1])).await, []);
+    assert_eq!(target.sql("DELETE FROM iot.data RETURNING *"), "1|");
+}
+
+async fn many_sinks_share_connections_and_survive_a_restart(target: &mut Target) {
+    let settings = target.settings("iot.data", json!({"position_table": "progress"}));
+    let sink = |stream: u32| postgres::sink(&settings, Context { name: (stream / 6).to_string().into(), ..context() });
+    let mut sinks: Vec<_> = (0..120).map(sink).collect();
+    for rows in ["120", "240"] {
+        target.server.restart();
+        join_all(sinks.iter_mut().map(async |sink| send_with_retries(&mut **sink, &numbers([1])).await)).await;
+        assert_eq!(target.sql("SELECT count(*) FROM iot.data"), rows);
+    }
+    assert_eq!(target.sql("SELECT count(*) <= 12 FROM pg_stat_activity WHERE application_name = 'rollcall'"), "t");
+}
