@@ -7,6 +7,7 @@ mod fleet;
 mod history;
 mod isolation;
 mod outages;
+mod postgres;
 mod proxy;
 mod publishers;
 mod rules;

@@ -3,7 +3,7 @@
 //!
 //! `ROLLCALL_SINK_MESSAGES` and `ROLLCALL_SINK_SILENCE_S` enlarge the scenario.
 
-use super::publishers::{self, Pace, Resends};
+use super::publishers::{self, AbortOnPanic, Pace, Resends};
 use super::systems::{Endpoint, Mosquitto, Origin, ProxiedKafka, ProxiedRocketMq, Stored, Target};
 use super::{await_sink, connect, get, http_target, inbox_leader, lose_disk, start};
 use crate::inboxes::devices::WITHIN;
@@ -29,14 +29,6 @@ fn setting(variable: &str, default: u64) -> u64 {
 
 fn key(index: u64) -> String {
     format!("device-{index}")
-}
-
-struct AbortOnPanic<'a>(&'a Pace);
-
-impl Drop for AbortOnPanic<'_> {
-    fn drop(&mut self) {
-        self.0.abort.store(u64::from(thread::panicking()), Ordering::SeqCst);
-    }
 }
 
 fn kill_leader(cluster: &mut Cluster) {

@@ -17,6 +17,7 @@ struct Shared {
     streams: Mutex<Vec<TcpStream>>,
     bytes_per_second: AtomicU64,
     transferred: AtomicU64,
+    cut_at: Mutex<Option<&'static [u8]>>,
     /// For each direction, when the link is free again.
     busy_until: [Mutex<Option<Instant>>; 2],
 }
@@ -69,6 +70,15 @@ impl Proxy {
         self.shared.transferred.load(Ordering::SeqCst)
     }
 
+    /// Closes a connection instead of forwarding the next response that contains these bytes.
+    pub(super) fn cut_at_response(&self, pattern: &'static [u8]) {
+        *self.shared.cut_at.lock().unwrap() = Some(pattern);
+    }
+
+    pub(super) fn has_cut(&self) -> bool {
+        self.shared.cut_at.lock().unwrap().is_none()
+    }
+
     /// The end of a silence closes all connections, because bytes are missing from them.
     pub(super) fn set_silent(&self, is_silent: bool) {
         if !is_silent {
@@ -90,6 +100,10 @@ fn copy(mut from: TcpStream, mut to: TcpStream, direction: usize, shared: &Share
     let (mut buffer, mut has_lost_bytes) = (vec![0; 64 << 10], false);
     let _ = to.set_nodelay(true);
     while let Ok(length @ 1..) = from.read(&mut buffer) {
+        let matches = |pattern: &mut &[u8]| buffer[..length].windows(pattern.len()).any(|window| window == *pattern);
+        if direction == 1 && shared.cut_at.lock().unwrap().take_if(matches).is_some() {
+            break;
+        }
         has_lost_bytes |= shared.is_silent.load(Ordering::SeqCst);
         let forward = |chunk: &[u8]| {
             shared.carry(direction, chunk.len() as u64);

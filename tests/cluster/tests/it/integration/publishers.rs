@@ -30,6 +30,14 @@ pub(super) struct Pace {
     pub(super) abort: AtomicU64,
 }
 
+pub(super) struct AbortOnPanic<'a>(pub(super) &'a Pace);
+
+impl Drop for AbortOnPanic<'_> {
+    fn drop(&mut self) {
+        self.0.abort.store(u64::from(std::thread::panicking()), Ordering::SeqCst);
+    }
+}
+
 /// The exceptions that a publisher's log allows.
 #[derive(Default)]
 pub(super) struct Resends {

@@ -5,6 +5,7 @@
 mod sinks;
 mod sources;
 
+use super::postgres::ProxiedPostgres;
 use super::systems::{Endpoint, Mosquitto, Origin, ProxiedKafka, ProxiedRocketMq, Target};
 use super::{get, start};
 use crate::common::json_of;
@@ -32,6 +33,12 @@ trait Connector: Target {
 }
 
 impl Connector for Endpoint {
+    fn origin(&mut self) -> Option<&mut dyn Origin> {
+        None
+    }
+}
+
+impl Connector for ProxiedPostgres {
     fn origin(&mut self) -> Option<&mut dyn Origin> {
         None
     }
@@ -73,6 +80,7 @@ register! {
     http: Some(Endpoint::start()),
     kafka: ProxiedKafka::start("conformance of Kafka"),
     mqtt: Mosquitto::start("conformance of MQTT bridges"),
+    postgres: ProxiedPostgres::start("conformance of PostgreSQL"),
     rocketmq: ProxiedRocketMq::start("conformance of RocketMQ"),
 }
 
