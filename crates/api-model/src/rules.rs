@@ -10,6 +10,9 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields)]
 pub struct RuleTest {
     pub sql: String,
+    /// `rollcall`, `emqx` or `aws`, as in a rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dialect: Option<String>,
     pub message: GivenMessage,
     /// The publisher's user name.
     #[serde(default)]
@@ -19,11 +22,16 @@ pub struct RuleTest {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct RuleTestResult {
     pub matched: bool,
-    /// The clause that the message does not pass: `from` or `where`.
+    /// The clause that the message does not pass: `from`, `where`, `incase`, `foreach` for an empty or missing array,
+    /// or `select` for an undefined value.
     pub rejected_by: Option<String>,
-    /// The JSON that sinks would get. Null if they would get the payload unchanged, or nothing.
+    /// The JSON that sinks would get. Null if they would get the payload unchanged, or nothing. Of several records, it
+    /// is the first, if that is an object.
     #[schema(value_type = Option<Object>)]
     pub output: Option<Value>,
+    /// All records, if there are several or `SELECT VALUE` gives something other than an object.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outputs: Vec<Value>,
     /// The topic that was tested, if the request's topic was empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sample_topic: Option<String>,
@@ -49,6 +57,9 @@ pub struct RuleCounters {
     pub matched: u64,
     /// Messages that passed `FROM` but not `WHERE`.
     pub filtered: u64,
-    /// Messages for which the statement exceeded its work limit.
+    /// Messages for which the statement failed or exceeded its work limit.
     pub failed: u64,
+    /// The cause of the most recent failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
 }

@@ -45,7 +45,11 @@ pub fn describe_metrics() {
     describe_gauge!(WATCHED_CLIENTS, Unit::Count, "clients whose location this node caches for pattern routes");
     describe_counter!(HISTORY_SKIPPED, Unit::Count, "messages that the history skipped so as not to delay them");
     describe_counter!(RULE_MESSAGES, Unit::Count, "messages on a rule's topics by result: matched, filtered or failed");
-    describe_counter!(RULE_FAILURES, Unit::Count, "messages that a rule skipped because of the work limit, by rule");
+    describe_counter!(
+        RULE_FAILURES,
+        Unit::Count,
+        "messages that a rule skipped after an error or above the work limit, by rule"
+    );
     describe_counter!(AUTO_SUBSCRIPTIONS, Unit::Count, "subscriptions from auto-subscription rules, by result");
     describe_counter!(
         ACKNOWLEDGEMENTS_DELAYED,

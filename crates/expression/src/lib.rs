@@ -1,4 +1,4 @@
-//! The small languages that users write: SQL conditions and `SELECT` lists, `${…}` templates, and wildcard patterns.
+//! The small languages that users write: SQL conditions, `${…}` templates, and wildcard patterns.
 //!
 //! `docs/reference/expressions.md` describes them. Conditions come from clients, so their size, depth and evaluation
 //! cost are limited.
@@ -13,11 +13,12 @@ mod variable;
 pub use pattern::text::TextPattern;
 pub use pattern::topic::{TopicPattern, TopicPrefix};
 pub use pattern::{PATTERN_BYTES_MAX, PatternError};
-pub use sql::budget::WORK_BYTES_MAX;
+pub use sql::budget::{Budget, OverBudget, WORK_BYTES_MAX};
 pub use sql::condition::Condition;
-pub use sql::inspect::Operand;
-pub use sql::select::{Expression, SelectItem, SelectList};
-pub use sql::statement::Statement;
+pub use sql::like::matches as like_matches;
+pub use sql::number::Number;
+pub use sql::parser::parse_name;
+pub use sql::tree::Comparison;
 pub use sql::value::{Fields, Segment, Value};
 pub use sql::{DEPTH_MAX, SyntaxError, TEXT_BYTES_MAX};
 pub use template::{Template, TemplateError, TemplatePart};

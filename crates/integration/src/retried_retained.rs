@@ -1,6 +1,6 @@
 //! Decides whether a retried record of an MQTT sink is still the newest retained state of its remote topic.
 
-use rollcall_resources::integration::{CompiledSink, RecordFields, RuleOutput, RuleStatement};
+use rollcall_resources::integration::{CompiledSink, RecordFields, RuleStatement};
 use rollcall_types::{ClientId, Message, MessageId, Record};
 use std::sync::Arc;
 
@@ -36,8 +36,7 @@ pub(crate) fn is_current(
     let fields = RecordFields::new(&current);
     let has_same_output = current.message.payload == record.message.payload
         || rules.iter().filter(|rule| rule.matches_topic(topic)).any(|rule| {
-            let Ok(RuleOutput::Json(output)) = rule.evaluate(&fields) else { return false };
-            serde_json::to_vec(&output).is_ok_and(|json| json == record.message.payload)
+            rule.evaluate(&fields).is_ok_and(|output| output.payloads().last() == Some(&record.message.payload))
         });
     has_same_output && render(Record { message: record.message.clone(), ..current.clone() }) == Some(sent)
 }

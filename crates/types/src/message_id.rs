@@ -14,6 +14,14 @@ impl MessageId {
         MessageId(u128::from(unix_ms) << 80 | u128::from(node_hash) << 64 | u128::from(counter))
     }
 
+    /// Returns the id of one of several records that a rule makes of the message. The first has the message's own id,
+    /// and all have its time.
+    #[must_use]
+    pub fn of_record(self, index: u64) -> Self {
+        // An odd factor gives each index its own counter, far from those of neighbouring messages.
+        MessageId(self.0 ^ u128::from(index.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
+    }
+
     /// Parses the text form, in any letter case.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {

@@ -29,13 +29,12 @@ use rollcall_contracts::{Admission, EventKind, InboxLog, PendingOutcome};
 use rollcall_inbox::{Export, Exports, InboxQueryResponse, Operation, Query, SpoolId};
 use rollcall_resources::{
     CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind,
-    integration::{CompiledSink, RecordFields, RuleOutput, SinkTarget, VIA_PROPERTY, WhenFull, encode_record},
+    integration::{
+        CompiledSink, RecordFields, RuleError, RuleOutput, SinkTarget, VIA_PROPERTY, WhenFull, encode_record,
+    },
 };
 use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, Message, MessageProperties, Record};
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::Arc;
 
 /// Wills and events cannot be rejected, so they may exceed the limits by this fraction before they are dropped.
 const OVERDRAFT_DIVISOR: u64 = 10;
@@ -81,7 +80,6 @@ pub struct Exporter {
     sources: CompiledResource<SourceKind>,
     history: CompiledResource<HistoryKind>,
     usage: Mutex<SpoolUsage>,
-    rule_failures: AtomicU64,
     pub rule_counters: RuleCounters,
     no_record: Arc<EncodedRecord>,
 }
@@ -95,7 +93,6 @@ impl Exporter {
         catalog: &ResourceCatalog,
     ) -> Self {
         let (rules, sinks, history) = (catalog.watch(), catalog.watch(), catalog.watch());
-        let (usage, rule_failures) = Default::default();
         let no_record = Arc::new(EncodedRecord(Vec::new()));
         Exporter {
             config,
@@ -106,8 +103,7 @@ impl Exporter {
             sinks,
             sources: catalog.watch(),
             history,
-            usage,
-            rule_failures,
+            usage: Mutex::default(),
             rule_counters: RuleCounters::default(),
             no_record,
         }
@@ -120,13 +116,14 @@ impl Exporter {
             || self.histories(topic).next().is_some()
     }
 
-    /// Returns the number of matching rules whose cost grows with the size of the message.
-    pub(crate) fn rules_to_evaluate(&self, topic: &str) -> usize {
+    /// Estimates the work of the matching rules for each byte of a message.
+    pub(crate) fn rule_cost(&self, topic: &str) -> usize {
         self.rules
             .load()
             .iter()
-            .filter(|rule| !rule.statement.is_trivial() && rule.statement.matches_topic(topic))
-            .count()
+            .filter(|rule| rule.statement.matches_topic(topic))
+            .map(|rule| rule.statement.cost())
+            .sum()
     }
 
     fn histories(&self, topic: &str) -> impl Iterator<Item = SpoolId> + use<> {
@@ -144,7 +141,8 @@ impl Exporter {
         let Some(log) = &self.log else { return Some(PlannedExports { group: InboxGroup(0), exports: Vec::new() }) };
         // New sinks take effect before new rules, so this order finds every sink of these rules.
         let (rules, mut results) = (self.rules.load(), Vec::new());
-        let (group, sinks, fields) = (log.group_of(&record.client_id), self.sinks.load(), RecordFields::new(record));
+        let (group, sinks) = (log.group_of(&record.client_id), self.sinks.load());
+        let fields = RecordFields::new(record).on_node(&self.config.node_name);
         let empty = Export {
             record: self.no_record.clone(),
             unix_ms: record.id.unix_ms(),
@@ -155,41 +153,41 @@ impl Exporter {
         let (mut unchanged, mut exports) = (empty.clone(), Vec::new());
         for rule in rules.iter().filter(|rule| rule.statement.matches_topic(&record.message.topic)) {
             let output = rule.statement.evaluate(&fields);
-            results.push((&rule.name, RuleResult::of(&output)));
-            let mut transformed = None;
-            let export = match output {
-                Ok(RuleOutput::Filtered) => continue,
-                Ok(RuleOutput::Unchanged) => &mut unchanged,
-                Ok(RuleOutput::Json(output)) => {
-                    let payload = serde_json::to_vec(&output).unwrap_or_default();
-                    exports.push_mut(Export {
-                        record: Arc::new(encode_record(transformed.insert(with_json(record, payload)))),
-                        ..empty.clone()
-                    })
-                }
-                Err(_) => {
-                    self.report_rule_failure(&rule.name, &record.message.topic);
-                    continue;
-                }
-            };
-            for (name, sink) in rule.sinks.iter().filter_map(|name| sinks.get_key_value(name)) {
-                let id = SpoolId::Sink(name.clone());
-                if export.spools.contains(&id)
-                    || export.dropped.contains(&id)
-                    || self.would_loop(record, source, name, sink)
-                {
-                    continue;
-                }
-                match self.is_full_for(name, sink, transformed.as_ref().unwrap_or(record), if_full) {
-                    false => export.spools.push(id),
-                    true if if_full == IfFull::Reject && sink.when_full == WhenFull::Reject => return None,
-                    true => export.dropped.push(id),
+            if matches!(output, Ok(RuleOutput::NotSelected)) {
+                continue;
+            }
+            results.push((&rule.name, RuleResult::of(&output), output.as_ref().err().cloned()));
+            let Ok(output) = output else { continue };
+            let payloads = output.payloads().into_iter().zip(0..);
+            let records =
+                payloads.map(|(json, index)| Record { id: record.id.of_record(index), ..with_json(record, json) });
+            for transformed in records.map(Some).chain((output == RuleOutput::Unchanged).then_some(None)) {
+                let export = match &transformed {
+                    None => &mut unchanged,
+                    Some(one) => exports.push_mut(Export { record: Arc::new(encode_record(one)), ..empty.clone() }),
+                };
+                for (name, sink) in rule.sinks.iter().filter_map(|name| sinks.get_key_value(name)) {
+                    let id = SpoolId::Sink(name.clone());
+                    if export.spools.contains(&id)
+                        || export.dropped.contains(&id)
+                        || self.would_loop(record, source, name, sink)
+                    {
+                        continue;
+                    }
+                    match self.is_full_for(name, sink, transformed.as_ref().unwrap_or(record), if_full) {
+                        false => export.spools.push(id),
+                        true if if_full == IfFull::Reject && sink.when_full == WhenFull::Reject => return None,
+                        true => export.dropped.push(id),
+                    }
                 }
             }
         }
         // Counted only now, because a message that is rejected for a full spool is evaluated again.
-        for (rule, result) in results {
+        for (rule, result, error) in results {
             self.rule_counters.record(rule, result);
+            if let Some(error) = error {
+                self.report_rule_failure(rule, record, &error);
+            }
         }
         for history in self.histories(&record.message.topic) {
             match if_full != IfFull::Overdraw && log.wait_for_capacity(group).is_some() {
@@ -275,15 +273,12 @@ impl Exporter {
         usage.shares.clear();
     }
 
-    fn report_rule_failure(&self, rule: &str, topic: &str) {
+    fn report_rule_failure(&self, rule: &str, record: &Record, error: &RuleError) {
         Metrics::record_rule_failure(rule);
+        let total = self.rule_counters.record_error(rule, record.id.unix_ms(), error.to_string());
         // Logged less and less often, because publishers decide how often this happens.
-        if (self.rule_failures.fetch_add(1, Ordering::Relaxed) + 1).is_power_of_two() {
-            tracing::warn!(
-                rule,
-                ?topic,
-                "a rule skipped a message because it exceeded the work limit; simplify the rule"
-            );
+        if total.is_power_of_two() {
+            tracing::warn!(rule, topic = ?record.message.topic, %error, total, "a rule failed and skipped a message");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::metrics::Metrics;
 use metrics::Counter;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rollcall_resources::integration::{RuleCounts, RuleOutput};
 use std::{
     collections::BTreeMap,
@@ -26,13 +26,14 @@ impl RuleResult {
     }
 }
 
-/// A count and its metric for each [`RuleResult`]. A metric can be neither read nor reset.
-struct Counters([(AtomicU64, Counter); 3]);
+/// A count and its metric for each [`RuleResult`], and the last error. A metric can be neither read nor reset.
+struct Counters([(AtomicU64, Counter); 3], Mutex<Option<(u64, String)>>);
 
 impl Counters {
     fn new(rule: &str) -> Self {
         Counters(
             ["matched", "filtered", "failed"].map(|result| (AtomicU64::new(0), Metrics::rule_counter(rule, result))),
+            Mutex::default(),
         )
     }
 
@@ -44,7 +45,7 @@ impl Counters {
 
     fn counts(&self) -> RuleCounts {
         let [matched, filtered, failed] = self.0.each_ref().map(|(count, _)| count.load(Ordering::Relaxed));
-        RuleCounts { matched, filtered, failed }
+        RuleCounts { matched, filtered, failed, last_error: self.1.lock().clone() }
     }
 }
 
@@ -60,6 +61,14 @@ impl RuleCounters {
             return;
         }
         self.0.write().entry(rule.to_owned()).or_insert_with(|| Counters::new(rule)).increment(result);
+    }
+
+    /// Keeps the cause of a failure that has been counted, and returns the number of the rule's failures.
+    pub(super) fn record_error(&self, rule: &str, unix_ms: u64, cause: String) -> u64 {
+        self.0.read().get(rule).map_or(0, |counters| {
+            *counters.1.lock() = Some((unix_ms, cause));
+            counters.0[RuleResult::Failed as usize].0.load(Ordering::Relaxed)
+        })
     }
 
     #[must_use]
@@ -88,7 +97,10 @@ mod tests {
         }
         counters.record("deleted", RuleResult::Matched);
         counters.retain(|rule| rule == "hot");
-        let expected = BTreeMap::from([("hot".to_owned(), RuleCounts { matched: 3, filtered: 2, failed: 1 })]);
+        assert_eq!(counters.record_error("hot", 7, "why".to_owned()), 1);
+        let last_error = Some((7, "why".to_owned()));
+        let expected =
+            BTreeMap::from([("hot".to_owned(), RuleCounts { matched: 3, filtered: 2, failed: 1, last_error })]);
         assert_eq!(counters.counts(), expected);
     }
 }

@@ -16,7 +16,7 @@ use rollcall_session::PublishOutcome;
 use rollcall_types::{ClientId, Incarnation, Message, MessageId, QoS, Record, RetainedVersion};
 use std::sync::Arc;
 
-/// Rules run on another thread if the message's size times their number exceeds this.
+/// Rules run on another thread if the message's size times their cost exceeds this.
 const INLINE_RULE_BYTES_MAX: usize = 32 * 1_024;
 
 /// The identity under which a source publishes.
@@ -77,7 +77,7 @@ impl Publisher {
             message: message.clone(),
         };
         let if_full = if message.qos == QoS::AtMostOnce { IfFull::Drop } else { IfFull::Reject };
-        if self.exporter.rules_to_evaluate(&message.topic) * counted_bytes(message) as usize <= INLINE_RULE_BYTES_MAX {
+        if self.exporter.rule_cost(&message.topic) * counted_bytes(message) as usize <= INLINE_RULE_BYTES_MAX {
             let planned = self.exporter.plan(&record, sender.source.map(|endpoint| &**endpoint), if_full);
             return self.continue_with(from, planned, (id, message), acknowledged);
         }

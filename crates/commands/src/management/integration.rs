@@ -161,12 +161,24 @@ pub struct RuleTestArguments {
     /// The statement.
     #[arg(value_name = "SQL")]
     sql: String,
+    /// The product for which the statement was written.
+    #[arg(long, value_name = "NAME", value_parser = ["rollcall", "emqx", "aws"], ignore_case = true)]
+    dialect: Option<String>,
     /// The sample's topic; by default one that FROM selects.
     #[arg(long)]
     topic: Option<String>,
     /// The sample's payload; without it, the topic of an event gets a sample event.
     #[arg(long, default_value = "")]
     payload: String,
+    /// The sample's payload, if it is binary.
+    #[arg(long, value_name = "BASE64", conflicts_with = "payload")]
+    payload_base64: Option<String>,
+    /// The sample's QoS.
+    #[arg(long, default_value_t = 1)]
+    qos: u8,
+    /// The user of the sample's publisher.
+    #[arg(long, value_name = "NAME")]
+    client_username: Option<String>,
     /// The sample's publisher.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
@@ -325,27 +337,40 @@ fn rule_counters(StatusArguments { name, api }: &StatusArguments) -> Result<(), 
     if api.json {
         return rules.iter().try_for_each(|(_, json)| output::json(json));
     }
+    for (rule, _) in &rules {
+        if let Some(error) = &rule.last_error {
+            output::print_stderr(format_args!("the last error of {}: {}", printable(&rule.name), printable(error)));
+        }
+    }
     let header = ["name", "matched", "filtered", "failed"];
     output::print(table(&header, rules, |(rule, _)| cells(&[&rule.name, &rule.matched, &rule.filtered, &rule.failed])))
 }
 
 fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
-    let RuleTestArguments { sql, topic, payload, client_id, api } = arguments;
+    let RuleTestArguments { sql, dialect, topic, payload, payload_base64, qos, client_username, client_id, api } =
+        arguments;
     let message = GivenMessage {
         topic: topic.clone().unwrap_or_default(),
-        payload: Some(payload.clone()),
-        qos: 1,
+        payload: payload_base64.is_none().then(|| payload.clone()),
+        payload_base64: payload_base64.clone(),
+        qos: *qos,
         client_id: client_id.clone(),
         ..GivenMessage::default()
     };
-    let body = json!(RuleTest { sql: sql.clone(), message, username: String::new() });
+    let (dialect, username) = (dialect.as_deref().map(str::to_lowercase), client_username.clone().unwrap_or_default());
+    let body = json!(RuleTest { sql: sql.clone(), dialect, message, username });
     let response = Api::new(api)?.send(Method::Post, "rules/test", &[], &body.to_string())?;
     let result: Received<RuleTestResult> =
         serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
     print_warnings(None, &result.body.warnings);
-    let text = match (&result.body.rejected_by, &result.body.output) {
+    if !api.json && !result.body.outputs.is_empty() {
+        return result.body.outputs.iter().try_for_each(|record| output::line(printable(&record.to_string())));
+    }
+    let text = match (result.body.rejected_by.as_deref(), &result.body.output) {
+        (Some("foreach"), _) => "no match: FOREACH finds no array, or an empty one".to_owned(),
+        (Some("select"), _) => "no match: SELECT VALUE is undefined".to_owned(),
         (Some(clause), _) => format!("no match: the message does not pass {}", clause.to_uppercase()),
-        (None, None) => result.body.sample_payload.as_ref().unwrap_or(payload).clone(),
+        (None, None) => result.body.sample_payload.as_ref().or(payload_base64.as_ref()).unwrap_or(payload).clone(),
         (None, Some(output)) => output.to_string(),
     };
     output::print_result(api.json, &result.json, printable(&text))

@@ -4,23 +4,23 @@
 /// by the length of the expression.
 pub const WORK_BYTES_MAX: usize = 6 * 1_024 * 1_024;
 
-pub(super) struct Budget {
+pub struct Budget {
     remaining: usize,
 }
 
 /// Aborts the whole evaluation. It is not NULL, which `IS NULL` or `COALESCE` could turn into TRUE.
-pub(super) struct OverBudget;
+pub struct OverBudget;
 
 impl Budget {
-    pub(super) fn new(bytes: usize) -> Self {
+    pub fn new(bytes: usize) -> Self {
         Budget { remaining: bytes }
     }
 
-    pub(super) fn remaining(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.remaining
     }
 
-    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), OverBudget> {
+    pub fn spend(&mut self, bytes: usize) -> Result<(), OverBudget> {
         self.remaining = self.remaining.checked_sub(bytes).ok_or(OverBudget)?;
         Ok(())
     }

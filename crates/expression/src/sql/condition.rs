@@ -10,7 +10,7 @@ use super::value::{Fields, Value};
 #[derive(Clone, Debug)]
 pub struct Condition {
     text: Box<str>,
-    pub(super) root: Node,
+    root: Node,
 }
 
 impl Condition {
@@ -19,11 +19,6 @@ impl Condition {
         if parser.offset() == text.len() {
             return Err(SyntaxError::at(text, 0, "the condition is empty"));
         }
-        Condition::parse_rest(text, &mut parser)
-    }
-
-    /// Parses from the parser's position to the end of the text.
-    pub(super) fn parse_rest(text: &str, parser: &mut Parser<'_>) -> Result<Self, SyntaxError> {
         let start = parser.offset();
         let root = parser.expression()?;
         parser.expect(&Token::End, "expected an operator or the end of the condition")?;

@@ -14,7 +14,7 @@ enum Step {
 }
 
 /// Returns true if the pattern matches the whole text. Does not allocate or recurse.
-pub(super) fn matches(
+pub fn matches(
     mut text: &str,
     mut pattern: &str,
     escape: Option<char>,

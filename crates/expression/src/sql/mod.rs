@@ -1,19 +1,16 @@
-//! Conditions and `SELECT` lists in a subset of SQL.
+//! Conditions in a subset of SQL.
 
 pub(crate) mod budget;
 pub(crate) mod condition;
 mod evaluate;
-pub(crate) mod inspect;
 mod lexer;
-mod like;
-mod number;
-mod parser;
-pub(crate) mod select;
-pub(crate) mod statement;
-mod tree;
+pub(crate) mod like;
+pub(crate) mod number;
+pub(crate) mod parser;
+pub(crate) mod tree;
 pub(crate) mod value;
 
-/// The maximum length of a condition or a `SELECT` list.
+/// The maximum length of a condition.
 pub const TEXT_BYTES_MAX: usize = 4_096;
 /// The maximum nesting of parentheses, `NOT` and `CASE`. It limits the recursion of parsing, evaluation and drop.
 pub const DEPTH_MAX: usize = 32;

@@ -4,33 +4,33 @@ use super::value::Value;
 use std::cmp::Ordering;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum Number {
+pub enum Number {
     Integer(i128),
     Float(f64),
 }
 
 impl Number {
     /// Parses a finite decimal number with an optional sign, fraction and exponent.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let float = || text.parse().ok().filter(|float: &f64| float.is_finite()).map(Number::Float);
         text.parse().ok().map(Number::Integer).or_else(float)
     }
 
-    pub(super) fn negated(self) -> Self {
+    pub fn negated(self) -> Self {
         match self {
             Number::Integer(integer) => Number::Integer(integer.saturating_neg()),
             Number::Float(float) => Number::Float(-float),
         }
     }
 
-    pub(super) fn abs(self) -> Self {
+    pub fn abs(self) -> Self {
         match self {
             Number::Integer(integer) => Number::Integer(integer.saturating_abs()),
             Number::Float(float) => Number::Float(float.abs()),
         }
     }
 
-    pub(super) fn compare(self, other: Self) -> Option<Ordering> {
+    pub fn compare(self, other: Self) -> Option<Ordering> {
         match (self, other) {
             (Number::Integer(left), Number::Integer(right)) => Some(left.cmp(&right)),
             (Number::Float(left), Number::Float(right)) => left.partial_cmp(&right),

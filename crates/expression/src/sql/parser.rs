@@ -11,6 +11,17 @@ const FUNCTIONS: [(&str, Function); 4] =
 
 type Parsed<T = Node> = Result<T, SyntaxError>;
 
+/// Parses a name such as `payload.items[0]`. An alias after it is ignored, because stored templates may have one.
+#[must_use]
+pub fn parse_name(text: &str) -> Option<Vec<Segment>> {
+    let mut parser = Parser::new(text).ok()?;
+    let Node::Name(path) = parser.expression().ok()? else { return None };
+    if parser.keyword("AS").ok()? && !matches!(parser.advance().ok()?, Token::Name(alias) if alias.len() == 1) {
+        return None;
+    }
+    (parser.token == Token::End).then(|| path.into())
+}
+
 pub(super) struct Parser<'a> {
     text: &'a str,
     lexer: Lexer<'a>,
@@ -53,16 +64,6 @@ impl<'a> Parser<'a> {
 
     pub(super) fn keyword(&mut self, keyword: &'static str) -> Parsed<bool> {
         self.accept(&Token::Keyword(keyword))
-    }
-
-    /// Consumes the next token if it is this word without quotes. Unlike a keyword, it remains a valid name elsewhere.
-    pub(super) fn word(&mut self, word: &str) -> Parsed<bool> {
-        let is_quoted = self.text.get(self.offset..).is_some_and(|rest| rest.starts_with('"'));
-        let is_word = |path: &[Segment]| matches!(path, [Segment::Key(key)] if key.eq_ignore_ascii_case(word));
-        if is_quoted || !matches!(&self.token, Token::Name(path) if is_word(path)) {
-            return Ok(false);
-        }
-        self.advance().map(|_| true)
     }
 
     fn error(&self, offset: usize, problem: &'static str) -> SyntaxError {

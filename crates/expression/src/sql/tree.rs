@@ -42,7 +42,7 @@ pub(super) enum Node {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Comparison {
+pub enum Comparison {
     Equal,
     NotEqual,
     Less,
@@ -52,7 +52,7 @@ pub(super) enum Comparison {
 }
 
 impl Comparison {
-    pub(super) fn holds_for(self, ordering: Ordering) -> bool {
+    pub fn holds_for(self, ordering: Ordering) -> bool {
         match self {
             Comparison::Equal => ordering.is_eq(),
             Comparison::NotEqual => ordering.is_ne(),

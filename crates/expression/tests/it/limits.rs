@@ -1,7 +1,7 @@
 //! The limits on length, depth and work.
 
 use crate::{AllText, passes};
-use rollcall_expression::{Condition, DEPTH_MAX, SelectList, TEXT_BYTES_MAX};
+use rollcall_expression::{Condition, DEPTH_MAX, TEXT_BYTES_MAX};
 
 const MEBIBYTE: usize = 1_024 * 1_024;
 
@@ -56,11 +56,4 @@ fn a_condition_over_the_budget_does_not_pass_even_if_negated() {
         assert!(passes(&always, &AllText("1")));
         assert!(!passes(&always, &AllText(&large)), "{always:.40}");
     }
-}
-
-#[test]
-fn the_items_of_a_select_list_share_one_budget() {
-    let large = "a".repeat(MEBIBYTE);
-    assert!(SelectList::parse("a, a").unwrap().evaluate(&AllText(&large)).is_some());
-    assert!(SelectList::parse(&["a"; 100].join(",")).unwrap().evaluate(&AllText(&large)).is_none());
 }

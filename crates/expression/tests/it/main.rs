@@ -4,7 +4,6 @@
 mod conditions;
 mod errors;
 mod limits;
-mod select;
 mod templates;
 
 use rollcall_expression::{Condition, Fields, Segment, Value};

@@ -54,7 +54,7 @@ pub(super) async fn collect(node: &Integration) -> ClusterRuleCounts {
             continue;
         };
         for (rule, sum) in &mut all.rules {
-            *sum += counts.get(rule).copied().unwrap_or_default();
+            *sum += counts.get(rule).cloned().unwrap_or_default();
         }
     }
     all

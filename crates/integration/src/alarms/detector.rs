@@ -53,7 +53,8 @@ impl Detector {
         for (name, counts) in sample.rules {
             let failures = self.rule_failures.entry(name.clone()).or_insert_with(|| Increase::new(Some(0)));
             if let Some(count) = failures.observe(counts.failed, now) {
-                let message = format!("rule {name} has skipped {count} messages above its work limit; simplify it");
+                let (_, cause) = counts.last_error.unwrap_or_default();
+                let message = format!("rule {name} has skipped {count} messages; the last error: {cause}");
                 alarms.push(Alarm::about(AlarmKind::RuleFailing, name, message));
             }
         }
@@ -303,7 +304,10 @@ mod tests {
     #[test]
     fn a_rule_has_an_alarm_for_a_minute_after_a_failure() {
         let rule = |failed| Sample {
-            rules: BTreeMap::from([("hot".to_owned(), RuleCounts { matched: 5, filtered: 5, failed })]),
+            rules: BTreeMap::from([(
+                "hot".to_owned(),
+                RuleCounts { matched: 5, filtered: 5, failed, last_error: None },
+            )]),
             ..Sample::default()
         };
         assert_alarms(&[(5, &rule(0), ""), (60, &rule(1), "rule_failing:hot"), (5, &rule(1), "")]);

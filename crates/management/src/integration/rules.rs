@@ -16,7 +16,7 @@ use rollcall_http_gateway::{
     response::json,
 };
 use rollcall_resources::integration::{
-    ClusterRuleCounts, RecordFields, RuleCounts, RuleOutput, RuleStatement, sample_event, sample_topic,
+    ClusterRuleCounts, RuleCounts, RuleDialect, RuleStatement, SampleResult, sample_topic, test_statement,
 };
 use rollcall_types::Record;
 use std::sync::Arc;
@@ -34,9 +34,12 @@ const DEFAULT_CLIENT_ID: &str = "sample";
     responses((status = 200, description = "success", body = api::RuleTestResult)),
 )]
 pub(crate) async fn test(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let api::RuleTest { sql, mut message, username } = body(request, BODY_ERROR).await?;
+    let api::RuleTest { sql, dialect, mut message, username } = body(request, BODY_ERROR).await?;
     let invalid = |cause: String| with_cause(request, INVALID_STATEMENT, &cause);
-    let statement = RuleStatement::parse(&sql).map_err(|error| invalid(error.to_string()))?;
+    let dialect = dialect.map(|name| serde_json::from_value::<RuleDialect>(name.into())).transpose();
+    let dialect = dialect.map_err(|_| invalid("dialect: must be rollcall, emqx or aws".to_owned()))?;
+    let has_client_id = message.client_id.is_some();
+    let statement = RuleStatement::compile(&sql, dialect, "").map_err(|error| invalid(error.to_string()))?;
     let client_id =
         parse_client_id(message.client_id.as_deref().unwrap_or(DEFAULT_CLIENT_ID), call.worker.client_id_bytes_max)?;
     let sample_topic = message.topic.is_empty().then(|| sample_topic(&statement));
@@ -44,23 +47,16 @@ pub(crate) async fn test(call: &Call<'_>, request: &mut Request) -> Result<Respo
     let message = Arc::new(into_message(message)?);
     validate_topic(&message.topic, call.worker.write_limits.publish)?;
     let address = call.caller.address().to_string().into();
-    let mut record = Record { id: new_message_id(), client_id, username: username.into(), address, message };
-    let sample_payload = sample_event(&record).filter(|_| record.message.payload.is_empty());
-    if let Some(event) = &sample_payload {
-        Arc::make_mut(&mut record.message).payload = event.clone().into_bytes();
-    }
-    let evaluated =
-        statement.matches_topic(&record.message.topic).then(|| statement.evaluate(&RecordFields::new(&record)));
-    let (rejected_by, output) = match evaluated.transpose().map_err(|error| invalid(error.to_string()))? {
-        None => (Some("from"), None),
-        Some(RuleOutput::Filtered) => (Some("where"), None),
-        Some(RuleOutput::Unchanged) => (None, None),
-        Some(RuleOutput::Json(fields)) => (None, Some(fields.into())),
-    };
+    let record = Record { id: new_message_id(), client_id, username: username.into(), address, message };
+    let SampleResult { rejected_by, records, event: sample_payload } =
+        test_statement(&statement, record, has_client_id)
+            .map_err(|error| invalid(format!("the rule would skip this message: {error}")))?;
+    let output = records.first().filter(|first| first.is_object()).cloned();
+    let outputs = if records.len() == 1 && output.is_some() { Vec::new() } else { records };
     let rejected_by = rejected_by.map(str::to_owned);
-    let warnings = statement.warnings().into_iter().map(warning_response).collect();
+    let warnings = statement.warnings().into_iter().chain(statement.dialect_warning()).map(warning_response).collect();
     let matched = rejected_by.is_none();
-    let result = api::RuleTestResult { matched, rejected_by, output, sample_topic, sample_payload, warnings };
+    let result = api::RuleTestResult { matched, rejected_by, output, outputs, sample_topic, sample_payload, warnings };
     Ok(json(StatusCode::OK, &result))
 }
 
@@ -73,7 +69,12 @@ pub(crate) async fn test(call: &Call<'_>, request: &mut Request) -> Result<Respo
 pub(crate) async fn counters(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let ClusterRuleCounts { rules, unanswered } = call.in_runtime(call.deps.integration.rule_counts()).await;
-    let shown =
-        |(name, RuleCounts { matched, filtered, failed })| api::RuleCounters { name, matched, filtered, failed };
+    let shown = |(name, RuleCounts { matched, filtered, failed, last_error })| api::RuleCounters {
+        name,
+        matched,
+        filtered,
+        failed,
+        last_error: last_error.map(|(_, cause)| cause),
+    };
     Ok(json(StatusCode::OK, &api::RuleCounterList { rules: rules.into_iter().map(shown).collect(), unanswered }))
 }

@@ -8,6 +8,7 @@ use rollcall_cluster::{
     StoredResource,
 };
 use rollcall_contracts::{AccessChangeRequest, AccessControl, Account, Role};
+use rollcall_resources::integration::DIALECT_NOT_NAMED;
 use rollcall_resources::{
     DynResourceKind, InvalidResource, ResourceSnapshot, ResourceWarning, ResourceWrite,
     integration::{IntegrationAdmin, IntegrationError},
@@ -74,7 +75,10 @@ impl ResourceOperations<'_> {
         self.require(self.kind.read_role)?;
         let set = self.read(|state| state.resources().of_kind(self.kind.path).cloned())?.unwrap_or_default();
         let snapshot = self.snapshot()?;
-        Ok(set.by_name().iter().map(|(name, stored)| self.view(name, stored, &snapshot)).collect())
+        let mut views: Vec<_> = set.by_name().iter().map(|(name, stored)| self.view(name, stored, &snapshot)).collect();
+        // This one is for the author of a statement. In a list it would mark most rules of earlier releases.
+        views.iter_mut().for_each(|view| view.body.warnings.retain(|warning| warning.code != DIALECT_NOT_NAMED));
+        Ok(views)
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<ResourceView, ResourceError> {

@@ -89,11 +89,14 @@ pub enum ConnectorSettings {
 }
 
 /// What a rule did with the messages on its topics. Nodes exchange it as JSON.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RuleCounts {
     pub matched: u64,
     pub filtered: u64,
     pub failed: u64,
+    /// The Unix time in milliseconds and the cause of the last failure.
+    #[serde(default)]
+    pub last_error: Option<(u64, String)>,
 }
 
 impl AddAssign for RuleCounts {
@@ -101,6 +104,7 @@ impl AddAssign for RuleCounts {
         self.matched += other.matched;
         self.filtered += other.filtered;
         self.failed += other.failed;
+        self.last_error = self.last_error.take().max(other.last_error);
     }
 }
 

@@ -9,7 +9,6 @@ mod record_fields;
 mod redaction;
 mod request_template;
 mod rule;
-mod rule_fields;
 mod sample;
 mod sink_settings;
 mod source_dead_letter;
@@ -32,8 +31,12 @@ pub use record::{DeadLetter, decode_deliverable, decode_record, encode_record, e
 pub use record_fields::RecordFields;
 pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;
-pub use rule::{CompiledRule, OverWorkLimit, RuleOutput, RuleSettings, RuleStatement, sinks_of_event, status_sinks_of};
-pub use sample::{sample_event, sample_topic};
+pub use rollcall_rule_sql::RuleError;
+pub use rule::{
+    CompiledRule, DIALECT_NOT_NAMED, RuleDialect, RuleOutput, RuleSettings, RuleStatement, sinks_of_event,
+    status_sinks_of,
+};
+pub use sample::{SampleResult, sample_event, sample_topic, test_statement};
 pub use sink_settings::{CompiledSink, SinkSettings, SinkTarget, WhenFull};
 pub use source_dead_letter::SourceDeadLetter;
 pub use source_settings::{CompiledSource, POINT_TO_POINT_DROPPED, SourceSettings, SourceTarget};

@@ -3,36 +3,33 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_contracts::{MessageFields, event_schema::is_subscription_event, is_event_topic, value_of};
 use rollcall_expression::{Fields, Segment, Value};
+use rollcall_rule_sql::Input;
 use rollcall_types::Record;
 use serde_json::{Map, Value as Json};
 
-/// The names that stand for the envelope and the MQTT fields.
-pub(super) const NAMES: [&str; 9] =
-    ["id", "clientid", "username", "peerhost", "topic", "qos", "retain", "timestamp", "payload"];
-pub(super) const USER_PROPERTIES: &str = "user_properties";
-
-pub(super) fn is_built_in(name: &str) -> bool {
-    NAMES.contains(&name) || name == USER_PROPERTIES
-}
-
-/// Returns the key that a path starts with, or an empty string.
-pub(super) fn first_key(path: &[Segment]) -> &str {
-    if let [Segment::Key(key), ..] = path { key } else { "" }
-}
+pub(super) use rollcall_rule_sql::{NAMES, USER_PROPERTIES, first_key, is_built_in};
 
 pub struct RecordFields<'a> {
     record: &'a Record,
     message: MessageFields<'a>,
+    pub(super) input: Input<'a>,
 }
 
 impl<'a> RecordFields<'a> {
     #[must_use]
     pub fn new(record: &'a Record) -> Self {
-        RecordFields { record, message: MessageFields::new(&record.message, Some(&record.client_id)) }
+        RecordFields {
+            record,
+            message: MessageFields::new(&record.message, Some(&record.client_id)),
+            input: Input::new(record),
+        }
     }
 
-    pub(super) fn topic(&self) -> &'a str {
-        &self.record.message.topic
+    /// Names the node that evaluates the rules.
+    #[must_use]
+    pub fn on_node(mut self, node: &'a str) -> Self {
+        self.input.node = node;
+        self
     }
 
     pub(super) fn payload(&self) -> &'a [u8] {
@@ -94,7 +91,7 @@ impl Fields for RecordFields<'_> {
     }
 }
 
-pub(super) fn to_json(value: Value<'_>) -> Json {
+fn to_json(value: Value<'_>) -> Json {
     match value {
         Value::Null | Value::Composite => Json::Null,
         Value::Bool(truth) => truth.into(),

@@ -1,19 +1,22 @@
 //! A rule, which selects messages and events for sinks.
 
-use super::record_fields::{NAMES, RecordFields, USER_PROPERTIES, first_key, is_built_in, to_json};
-use super::rule_fields::{Aliases, RuleFields, WhereFields};
+use super::record_fields::RecordFields;
 use crate::{InvalidResource, ResourceWarning, validate_resource_name};
-use rollcall_contracts::event_schema::{EVENTS, EventSchema, is_subscription_event};
+use rollcall_cluster::RESOURCES_FORMAT;
+use rollcall_contracts::event_schema::{EVENTS, EventSchema};
 use rollcall_contracts::{EventKind, is_event_topic};
-use rollcall_expression::{Expression, Operand, Segment, SelectItem, Statement};
-use rollcall_routing::filter_matches;
-use rollcall_types::{check_topic_filter, split_shared};
+use rollcall_rule_sql::{Clause, Dialect, Options, Outcome, RuleError, Statement};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, sync::Arc};
 use utoipa::ToSchema;
 
-const FILTERS_MAX: usize = 16;
+/// The code of the warning about a statement that may have been written for another product.
+pub const DIALECT_NOT_NAMED: &str = "dialect_not_named";
+/// The format that adds dialects, and all syntax beyond that of `$where`.
+const RULE_SQL_FORMAT: u8 = 8;
+/// The cost of a statement with loops or regular expressions, in simple statements.
+const EXPENSIVE_COST: usize = 64;
 const SINKS_MAX: usize = 16;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
@@ -21,6 +24,10 @@ const SINKS_MAX: usize = 16;
 pub struct RuleSettings {
     /// `SELECT … FROM "filter" WHERE …`
     pub sql: String,
+    /// The product for which the statement was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub dialect: Option<RuleDialect>,
     #[schema(min_items = 1)]
     pub sinks: Vec<String>,
     #[serde(default = "super::enabled_by_default")]
@@ -30,6 +37,14 @@ pub struct RuleSettings {
     pub remark: String,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RuleDialect {
+    Rollcall,
+    Emqx,
+    Aws,
+}
+
 pub struct CompiledRule {
     pub name: String,
     pub statement: RuleStatement,
@@ -37,9 +52,14 @@ pub struct CompiledRule {
 }
 
 impl RuleSettings {
+    pub(crate) fn format_version(&self) -> u8 {
+        let is_basic = RuleStatement::compile(&self.sql, self.dialect, "").is_ok_and(|rule| rule.parsed.is_basic());
+        if is_basic { RESOURCES_FORMAT } else { RULE_SQL_FORMAT }
+    }
+
     pub(crate) fn compile(&self, name: String) -> Result<CompiledRule, InvalidResource> {
         super::validate_remark(&self.remark)?;
-        let statement = RuleStatement::parse(&self.sql)?;
+        let statement = RuleStatement::compile(&self.sql, self.dialect, &name)?;
         if !(1..=SINKS_MAX).contains(&self.sinks.len()) {
             return Err(InvalidResource::new("sinks", format_args!("must name 1 to {SINKS_MAX} sinks")));
         }
@@ -68,84 +88,54 @@ pub fn sinks_of_event<'a>(rules: impl IntoIterator<Item = &'a CompiledRule>, kin
 /// What a rule makes of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RuleOutput {
-    /// The message does not pass `WHERE`.
+    /// `FROM` names the lifecycle events of other clients.
+    NotSelected,
+    /// The message does not pass `WHERE`, or gives no record.
     Filtered,
     /// The result of `SELECT *`: the payload as it is.
     Unchanged,
     Json(Map<String, Json>),
+    /// The records of `FOREACH`, or a result of `SELECT VALUE` that is not an object.
+    Values(Vec<Json>),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the statement exceeded the work limit for this message")]
-pub struct OverWorkLimit;
+impl RuleOutput {
+    /// Returns the payloads of the records that differ from the message.
+    #[must_use]
+    pub fn payloads(&self) -> Vec<Vec<u8>> {
+        match self {
+            RuleOutput::NotSelected | RuleOutput::Filtered | RuleOutput::Unchanged => Vec::new(),
+            RuleOutput::Json(fields) => vec![serde_json::to_vec(fields).unwrap_or_default()],
+            RuleOutput::Values(values) => values.iter().map(|value| value.to_string().into_bytes()).collect(),
+        }
+    }
+}
 
 pub struct RuleStatement {
     pub(super) parsed: Statement,
-    pub(super) aliases: Aliases,
-    /// The fields of all events that `FROM` selects.
-    pub(super) event_fields: BTreeSet<&'static str>,
-    /// True if `topic` is the filter of a subscription event, and not the topic on which the event is published.
-    pub(super) topic_is_filter: bool,
 }
 
 impl RuleStatement {
+    /// Parses a statement that names no dialect.
     pub fn parse(sql: &str) -> Result<Self, InvalidResource> {
-        let statement = Statement::parse(sql).map_err(|error| InvalidResource::new("sql", error))?;
-        for (index, (position, filter)) in statement.from.iter().enumerate() {
-            let problem = match check_topic_filter(filter) {
-                Err(error) => error.to_string(),
-                _ if index >= FILTERS_MAX => format!("a statement can have at most {FILTERS_MAX} topic filters"),
-                _ if split_shared(filter).is_some() => {
-                    "a rule cannot be a shared subscription; remove $share/…/".into()
-                }
-                _ if filter.starts_with("$SYS") => "rules do not receive $SYS topics".into(),
-                _ if filter.starts_with("$events")
-                    && !EVENTS.iter().any(|event| filter_matches(filter, event.topic)) =>
-                {
-                    format!(
-                        "there is no such event; the topics are {}",
-                        EVENTS.each_ref().map(|event| event.topic).join(", ")
-                    )
-                }
-                _ => continue,
-            };
-            return Err(InvalidResource::new("sql", format_args!("at position {position}: {problem}")));
-        }
-        Ok(RuleStatement::resolve_names(statement))
+        RuleStatement::compile(sql, None, "")
     }
 
-    fn resolve_names(parsed: Statement) -> Self {
-        // A statement that distinguishes events by their topic needs that meaning of the name.
-        let tests_event_topic = parsed.comparisons().into_iter().any(|(path, operand)| {
-            first_key(path) == "topic"
-                && matches!(operand, Operand::Text(text) | Operand::Pattern(text)
-                    if text.starts_with("$events") || text.contains("subscribed"))
+    /// `rule` is the name of the rule, or empty if it has none yet.
+    pub fn compile(sql: &str, dialect: Option<RuleDialect>, rule: &str) -> Result<Self, InvalidResource> {
+        let dialect = dialect.map(|dialect| match dialect {
+            RuleDialect::Rollcall => Dialect::Rollcall,
+            RuleDialect::Emqx => Dialect::Emqx,
+            RuleDialect::Aws => Dialect::Aws,
         });
-        let topic_is_filter = !tests_event_topic && parsed.from.iter().any(|(_, filter)| is_subscription_event(filter));
-        let mut rule =
-            RuleStatement { parsed, aliases: Aliases::new(), event_fields: BTreeSet::new(), topic_is_filter };
-        rule.event_fields = rule.events().flat_map(EventSchema::fields).collect();
-        for (name, expression) in rule.parsed.select.named() {
-            let is_input = is_built_in(name)
-                || rule.event_fields.contains(name)
-                || expression.names().into_iter().any(|path| first_key(path) == name);
-            if !is_input {
-                rule.aliases.insert(name.into(), expression.clone());
-            }
-        }
-        // In a message, `reason` is the publisher's own data.
-        if rule.selects_only_events() {
-            let aliases = &rule.aliases;
-            rule.parsed.replace_compared_text(|path, text| {
-                own_reason(text).filter(|_| event_field(aliases, path) == Some("reason"))
-            });
-        }
-        rule
+        let events = EVENTS.each_ref().map(|event| (event.topic, Vec::from_iter(event.fields())));
+        let parsed = Statement::parse(sql, Options { dialect, rule, events: &events });
+        parsed.map(|parsed| RuleStatement { parsed }).map_err(|error| InvalidResource::new("sql", error))
     }
 
-    /// Returns the topic filters after `FROM`.
+    /// Returns the filters of the topics that `FROM` selects.
     pub fn filters(&self) -> impl Iterator<Item = &str> {
-        self.parsed.from.iter().map(|(_, filter)| filter.as_str())
+        self.parsed.filters()
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &'static EventSchema> {
@@ -162,74 +152,39 @@ impl RuleStatement {
         super::warnings::of_statement(self)
     }
 
+    /// Returns a warning if the rule names no dialect, and would mean something else in EMQX or AWS.
+    #[must_use]
+    pub fn dialect_warning(&self) -> Option<ResourceWarning> {
+        self.parsed.dialect_warning().map(|warning| ResourceWarning::new(DIALECT_NOT_NAMED, "dialect", warning.message))
+    }
+
     #[must_use]
     pub fn matches_topic(&self, topic: &str) -> bool {
-        self.parsed.from.iter().any(|(_, filter)| filter_matches(filter, topic))
+        self.parsed.matches_topic(topic)
     }
 
     /// Returns true if evaluating reads no field, so that its cost does not depend on the message.
     #[must_use]
     pub fn is_trivial(&self) -> bool {
-        self.parsed.condition.is_none() && self.selects_only_star()
+        self.parsed.condition().is_none() && self.parsed.passes_payload()
     }
 
-    pub(super) fn selects_only_star(&self) -> bool {
-        matches!(self.parsed.select.items(), [SelectItem::Star])
+    /// Estimates the work for each byte of a message, where a simple statement has 1.
+    #[must_use]
+    pub fn cost(&self) -> usize {
+        if self.parsed.is_expensive() { EXPENSIVE_COST } else { usize::from(!self.is_trivial()) }
     }
 
-    /// Evaluates `WHERE` and `SELECT` for a record whose topic matches.
-    pub fn evaluate(&self, record: &RecordFields<'_>) -> Result<RuleOutput, OverWorkLimit> {
-        let fields = &RuleFields::new(record, self.topic_is_filter);
-        if let Some(condition) = &self.parsed.condition {
-            let fields = WhereFields::new(fields, &self.parsed.select, &self.aliases);
-            if !condition.evaluate(&fields).filter(|_| fields.is_within_work_limit()).ok_or(OverWorkLimit)? {
-                return Ok(RuleOutput::Filtered);
-            }
-        }
-        if self.selects_only_star() {
-            return Ok(RuleOutput::Unchanged);
-        }
-        let mut values = self.parsed.select.evaluate(fields).ok_or(OverWorkLimit)?.into_iter();
-        let mut output = Map::new();
-        let copy = |name: &str, path: &[Segment], output: &mut Map<String, Json>| {
-            output.insert(name.to_owned(), fields.json(path));
-            if matches!(path, [Segment::Key(key)] if &**key == "payload") && str::from_utf8(record.payload()).is_err() {
-                output.insert("payload_encoding".to_owned(), "base64".into());
-            }
-        };
-        for item in self.parsed.select.items() {
-            let SelectItem::Named { name, expression } = item else {
-                for name in NAMES.into_iter().chain([USER_PROPERTIES]) {
-                    copy(name, &[Segment::Key(name.into())], &mut output);
-                }
-                continue;
-            };
-            match (expression.as_path(), values.next()) {
-                (Some(path), _) => copy(name, path, &mut output),
-                (None, value) => {
-                    drop(output.insert(name.to_string(), value.map_or(Json::Null, |(_, one)| to_json(one))))
-                }
-            }
-        }
-        Ok(RuleOutput::Json(output))
-    }
-}
-
-/// Translates a disconnect reason that EMQX spells differently.
-pub(super) fn own_reason(emqx_reason: &str) -> Option<&'static str> {
-    match emqx_reason {
-        "takenover" => Some("takeovered"),
-        "tcp_closed" | "ssl_closed" => Some("connection_lost"),
-        _ => None,
-    }
-}
-
-/// Returns the field of an event that a name would read: directly, after `payload.`, or through an alias.
-pub(super) fn event_field<'a>(aliases: &'a Aliases, path: &'a [Segment]) -> Option<&'a str> {
-    let target = aliases.get(first_key(path)).filter(|_| path.len() == 1).and_then(Expression::as_path);
-    match target.unwrap_or(path) {
-        [Segment::Key(field)] => Some(field),
-        [Segment::Key(first), Segment::Key(field)] if &**first == "payload" => Some(field),
-        _ => None,
+    /// Evaluates the statement for a record whose topic matches.
+    pub fn evaluate(&self, record: &RecordFields<'_>) -> Result<RuleOutput, RuleError> {
+        Ok(match self.parsed.evaluate(&record.input)? {
+            Outcome::Rejected(Clause::From) => RuleOutput::NotSelected,
+            Outcome::Rejected(_) => RuleOutput::Filtered,
+            Outcome::Unchanged => RuleOutput::Unchanged,
+            Outcome::Records(mut values) => match values.as_mut_slice() {
+                [Json::Object(fields)] => RuleOutput::Json(std::mem::take(fields)),
+                _ => RuleOutput::Values(values),
+            },
+        })
     }
 }

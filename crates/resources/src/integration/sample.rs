@@ -2,12 +2,57 @@
 
 use super::RuleStatement;
 use rollcall_contracts::event_schema::EVENTS;
-use rollcall_types::Record;
+use rollcall_rule_sql::{Dialect, Input, Outcome, RuleError, translate_event_topic};
+use rollcall_types::{ClientId, Record};
 use serde_json::{Map, Value, json};
-use std::cmp::Reverse;
+use std::{cmp::Reverse, sync::Arc};
 
 /// How long before a sample event its connection or condition began.
 const SAMPLE_AGE_MS: u64 = 600_000;
+const SAMPLE_NODE: &str = "n1";
+
+pub struct SampleResult {
+    /// The clause that left the sample without a record.
+    pub rejected_by: Option<&'static str>,
+    /// Empty if the sample is rejected or unchanged.
+    pub records: Vec<Value>,
+    /// The event that stood in for an empty payload.
+    pub event: Option<String>,
+}
+
+/// Runs a statement on a sample, whose topic may be an event topic of EMQX or AWS. If `has_client_id` is false, the
+/// client is one that `FROM` selects.
+pub fn test_statement(
+    statement: &RuleStatement,
+    mut record: Record,
+    has_client_id: bool,
+) -> Result<SampleResult, RuleError> {
+    let (parsed, given) = (&statement.parsed, record.message.clone());
+    // A payload on one of AWS's topics already has AWS's fields.
+    let needs_aws_event = parsed.dialect() == Dialect::Aws && given.payload.is_empty();
+    let mut client_id = parsed.selected_client().filter(|_| !has_client_id);
+    if let Some((topic, named)) = translate_event_topic(&given.topic) {
+        client_id = named.or(client_id);
+        if named.is_none() || needs_aws_event {
+            Arc::make_mut(&mut record.message).topic = topic.to_owned();
+        }
+    }
+    if let Some(client_id) = client_id.and_then(|id| ClientId::new(id).ok()) {
+        record.client_id = client_id;
+    }
+    let event = sample_event(&record).filter(|_| given.payload.is_empty());
+    if let Some(event) = &event {
+        Arc::make_mut(&mut record.message).payload = event.clone().into_bytes();
+    }
+    let mut input = Input::new(&record);
+    (input.node, input.is_sample) = (SAMPLE_NODE, true);
+    let (rejected_by, records) = match parsed.evaluate(&input)? {
+        Outcome::Rejected(clause) => (Some(clause.name()), Vec::new()),
+        Outcome::Unchanged => (None, Vec::new()),
+        Outcome::Records(records) => (None, records),
+    };
+    Ok(SampleResult { rejected_by, records, event })
+}
 
 /// Returns a topic that the statement selects. Of several events, it is the one with the most fields.
 #[must_use]
@@ -31,7 +76,7 @@ fn sample_value(event: &str, field: &str, record: &Record) -> Value {
     let now_ms = record.id.unix_ms();
     match field {
         "event" => json!(event),
-        "node" => json!("n1"),
+        "node" => json!(SAMPLE_NODE),
         "clientid" | "common_name" => json!(record.client_id.as_str()),
         "username" if !record.username.is_empty() => json!(&*record.username),
         "peerhost" => json!(&*record.address),
@@ -75,7 +120,7 @@ fn sample_value(event: &str, field: &str, record: &Record) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS};
+    use rollcall_types::{Message, MessageId, MessageProperties, QoS};
 
     fn record_for(filter: &str) -> Record {
         let statement = RuleStatement::parse(&format!("SELECT * FROM \"{filter}\"")).unwrap();

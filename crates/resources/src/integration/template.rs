@@ -2,7 +2,7 @@
 
 use super::record_fields::{NAMES, RecordFields, USER_PROPERTIES};
 use crate::InvalidResource;
-use rollcall_expression::{Fields as _, Segment, SelectItem, SelectList, Template, TemplatePart, Value};
+use rollcall_expression::{Fields as _, Segment, Template, TemplatePart, Value, parse_name};
 use serde_json::Value as Json;
 
 const TEMPLATE_BYTES_MAX: usize = 4_096;
@@ -103,13 +103,11 @@ pub(super) fn known_variables() -> String {
 }
 
 fn parse_variable(name: &str) -> Option<Variable> {
-    let list = SelectList::parse(name).ok()?;
-    let [SelectItem::Named { expression, .. }] = list.items() else { return None };
-    let path = expression.as_path()?;
-    let is_known = match path {
+    let path = parse_name(name)?;
+    let is_known = match &path[..] {
         [Segment::Key(first), ..] if ["payload", USER_PROPERTIES].contains(&&**first) => true,
         [Segment::Key(only)] => NAMES.contains(&&**only),
         _ => false,
     };
-    is_known.then(|| Variable { name: name.trim().into(), path: path.to_vec() })
+    is_known.then(|| Variable { name: name.trim().into(), path })
 }

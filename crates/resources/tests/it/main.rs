@@ -4,5 +4,7 @@
 mod bridges;
 mod integration;
 mod request_templates;
+mod rule_corpus;
+mod rule_fuzzing;
 mod rule_names;
 mod schemas;

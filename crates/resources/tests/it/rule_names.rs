@@ -1,7 +1,7 @@
 //! What the names in a rule mean, and the warnings about those that mean something unexpected.
 
 use crate::integration::{output, record};
-use rollcall_resources::integration::{OverWorkLimit, RecordFields, RuleOutput, RuleStatement};
+use rollcall_resources::integration::{RecordFields, RuleError, RuleOutput, RuleStatement};
 use rollcall_types::Record;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ fn an_alias_hides_neither_a_user_property_nor_a_built_in_name() {
 #[test]
 fn an_alias_beyond_the_work_limit_fails_the_rule() {
     let rule = RuleStatement::parse("SELECT LENGTH(payload) AS n FROM 't' WHERE n > 0").unwrap();
-    assert_eq!(rule.evaluate(&RecordFields::new(&record("t", vec![b'x'; 7 << 20]))), Err(OverWorkLimit));
+    assert_eq!(rule.evaluate(&RecordFields::new(&record("t", vec![b'x'; 7 << 20]))), Err(RuleError::OverWorkLimit));
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Arbitrary text as a condition, a `SELECT` list, a statement, a template and a pattern.
+//! Arbitrary text as a condition, a name, a template and a pattern.
 
 use rollcall_expression::{
-    ClientInfo, Condition, Fields, Segment, SelectList, Statement, Template, TextPattern, TopicPattern, Value, Variable,
+    ClientInfo, Condition, Fields, Segment, Template, TextPattern, TopicPattern, Value, Variable, parse_name,
 };
 use rollcall_test_fuzzing::{Effort, Plan, Target, run, search, shape};
 
@@ -78,8 +78,7 @@ fn check(input: &[u8], negate: fn(&str) -> String) -> Result<u64, String> {
     }
     Ok(shape((
         check_condition(&text, negate)?,
-        SelectList::parse(&text).map(|list| list.evaluate(&Typed).is_some()).map_err(|error| error.problem),
-        Statement::parse(&text).map(|statement| statement.from.len()).map_err(|error| error.problem),
+        parse_name(&text).is_some(),
         template.is_ok(),
         TextPattern::parse(&text).ok().map(|pattern| pattern.matches("a/éé1", client)),
         TopicPattern::parse(&text).ok().map(|pattern| pattern.covers("a/éé1", client)),

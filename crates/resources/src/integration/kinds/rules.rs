@@ -21,11 +21,15 @@ impl ResourceKind for RuleKind {
     type Compiled = Vec<CompiledRule>;
 
     fn example() -> Value {
-        json!({"sql": "SELECT * FROM \"sensors/#\"", "sinks": ["out"]})
+        json!({"sql": "SELECT * FROM 'sensors/#'", "sinks": ["out"]})
     }
 
     fn validate(rule: &RuleSettings) -> Result<(), InvalidResource> {
         rule.compile(String::new()).map(drop)
+    }
+
+    fn format_version(rule: &RuleSettings) -> u8 {
+        rule.format_version()
     }
 
     fn uses(rule: &RuleSettings) -> Vec<ResourceKey> {

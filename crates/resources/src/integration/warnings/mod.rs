@@ -34,6 +34,7 @@ pub(crate) fn of_rule(name: &str, settings: &RuleSettings, stored: &ResourceSnap
         let rules: Vec<_> = stored_rules.iter().filter(|other| other.name != name).chain([&rule]).collect();
         warnings.extend(rule.sinks.iter().find_map(|sink| status::check_split(sink, "sinks", &rules)));
     }
+    warnings.extend(rule.statement.dialect_warning());
     warnings
 }
 

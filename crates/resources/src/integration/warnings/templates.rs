@@ -5,12 +5,12 @@ use crate::{
     ResourceWarning,
     integration::{
         CompiledRule, CompiledSink, RecordFields, RuleStatement, SinkTarget, kafka_topic_problem,
-        record_fields::{first_key, is_built_in},
-        rocketmq_topic_problem,
+        record_fields::first_key, rocketmq_topic_problem,
     },
 };
 use rollcall_contracts::is_event_topic;
-use rollcall_expression::{Segment, SelectItem};
+use rollcall_expression::Segment;
+use rollcall_rule_sql::Dialect;
 use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS, Record};
 use std::sync::Arc;
 
@@ -38,22 +38,21 @@ pub(super) fn check_variables(rule: &CompiledRule, sink_name: &str, sink: &Compi
 }
 
 fn variable_problem(rule: &RuleStatement, path: &[Segment]) -> Option<(&'static str, String)> {
-    let (name, select) = (first_key(path), &rule.parsed.select);
-    if name == "payload" && !rule.selects_only_star() {
+    let name = first_key(path);
+    if name == "payload" && (!rule.parsed.passes_payload() || rule.parsed.dialect() == Dialect::Aws) {
         let wanted = first_key(path.get(1..).filter(|rest| !rest.is_empty())?);
-        let is_selected = select.items().iter().any(|item| match item {
-            SelectItem::Star => is_built_in(wanted),
-            SelectItem::Named { name, .. } => &**name == wanted,
-        });
-        return (!is_selected && wanted != "payload_encoding").then(|| {
+        return (!rule.parsed.may_output(wanted)).then(|| {
             ("empty_variable", format!("has no value: payload is the rule's output, which has no field {wanted:?}"))
         });
     }
     if rule.selects_only_events() && missing_event_field(rule, path).is_some() {
         return Some(("empty_variable", "has no value: the selected events do not have it".to_owned()));
     }
-    let is_renamed = select.named().any(|(output, expression)| output == name && expression.as_path() != path.get(..1));
-    (is_renamed || (rule.topic_is_filter && matches!(name, "topic" | "qos"))).then(|| {
+    let is_renamed = rule
+        .parsed
+        .outputs()
+        .any(|(output, expression)| first_key(output) == name && expression.as_path() != path.get(..1));
+    (is_renamed || (rule.parsed.topic_is_filter() && matches!(name, "topic" | "qos"))).then(|| {
         ("ambiguous_name", format!("is not the {name} in the rule's output; for that, use ${{payload.{name}}}"))
     })
 }

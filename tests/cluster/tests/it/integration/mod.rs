@@ -101,6 +101,7 @@ fn lose_disk(cluster: &mut Cluster, place: usize) {
 fn rules_feed_sinks_and_the_history_finds_messages_and_connections() {
     let cluster = start(Options::beside_others());
     rules::a_statement_selects_and_reshapes_messages(&cluster);
+    rules::statements_of_other_products_run_and_report_their_errors(&cluster);
     rules::a_repeated_qos_2_publish_is_exported_once(&cluster);
     rules::wills_and_events_are_exported(&cluster);
     rules::rejected_records_become_dead_letters_that_can_be_retried_or_deleted(&cluster);

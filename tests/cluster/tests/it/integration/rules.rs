@@ -1,6 +1,6 @@
 //! What rules send to a sink, and what happens to the records that it rejects.
 
-use super::{await_sink, connect, get, http_target, take};
+use super::{await_sink, connect, get, http_target, put_everywhere, take};
 use crate::common::{cli, json_of, outcome};
 use crate::inboxes::devices::{WITHIN, arrive, next_packet, persistent};
 use crate::rules::client::{Client, reading};
@@ -39,6 +39,33 @@ pub(super) fn a_statement_selects_and_reshapes_messages(cluster: &Cluster) {
     };
     assert_eq!(test(r#"{"temp":31}"#), (Some(0), "{\"clientid\":\"sample\",\"t\":31,\"username\":null}\n".to_owned()));
     assert!(test("cold").1.contains("does not pass WHERE"));
+}
+
+pub(super) fn statements_of_other_products_run_and_report_their_errors(cluster: &Cluster) {
+    let target = http_target();
+    connect(cluster, "dialect", "SELECT * FROM 'unused'", &json!({"type": "http", "url": target.url()}));
+    let replace = |dialect: &str, sql: &str| {
+        put_everywhere(cluster, "rules/dialect", &json!({"sql": sql, "dialect": dialect, "sinks": ["dialect"]}))
+    };
+    let sql = r#"FOREACH payload.all DO nth(2, tokens(topic, '/')) AS meter, 10 div item AS n FROM "meters/+""#;
+    replace("emqx", sql);
+    let mut meter = Client::clean(cluster, 1, "meter");
+    meter.publish(Publish::new("meters/7", br#"{"all":[1,0]}"#).at(1, 1));
+    meter.publish(Publish::new("meters/7", br#"{"all":[2,5]}"#).at(1, 2));
+    let records = [json!({"meter": "7", "n": 5}), json!({"meter": "7", "n": 2})];
+    assert_eq!(take(&target, 2).iter().map(json_body).collect::<Vec<_>>(), records);
+    let counters = get(cluster, 1, "rule-counters");
+    let own = counters["rules"].as_array().unwrap().iter().find(|rule| rule["name"] == "dialect").unwrap();
+    assert_eq!((&own["failed"], &own["last_error"]), (&json!(1), &json!("`div` failed: division by zero")));
+    let test = ["rules", "test", sql, "--dialect", "emqx", "--topic", "meters/7", "--payload", r#"{"all":[2,5]}"#];
+    assert_eq!(
+        outcome(cli(cluster, (2, ADMIN), &test).output()),
+        (Some(0), format!("{}\n{}\n", records[0], records[1]))
+    );
+
+    replace("aws", "SELECT topic(5) AS id, eventType FROM '$aws/events/presence/connected/watched'");
+    let _clients = ["ignored", "watched"].map(|id| Client::clean(cluster, 2, id));
+    assert_eq!(json_body(&take(&target, 1)[0]), json!({"id": "watched", "eventType": "connected"}));
 }
 
 pub(super) fn a_repeated_qos_2_publish_is_exported_once(cluster: &Cluster) {

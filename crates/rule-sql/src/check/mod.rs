@@ -1,0 +1,62 @@
+//! Finds what a statement cannot get from Rollcall, and where its result may surprise its author.
+
+mod ambiguity;
+mod aws;
+mod emqx;
+
+pub(crate) use ambiguity::ambiguity;
+
+use crate::dialect::Dialect;
+use crate::tree::{Item, Naming, Tree, first_key};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Warning {
+    pub code: &'static str,
+    pub message: String,
+}
+
+fn warning(code: &'static str, message: impl Into<String>) -> Warning {
+    Warning { code, message: message.into() }
+}
+
+fn difference(message: impl Into<String>) -> Warning {
+    warning("dialect_difference", message)
+}
+
+/// Returns the offset of a name that can never have its value, and the problem.
+pub(crate) fn unsupported(tree: &Tree, filters: &[String]) -> Option<(usize, String)> {
+    tree.nodes().find_map(|node| {
+        let path = node.as_path()?;
+        let problem = match tree.dialect {
+            Dialect::Emqx => emqx::unsupported(tree, filters, node.at, path),
+            Dialect::Aws => aws::unsupported(tree, first_key(path)),
+            Dialect::Rollcall => None,
+        };
+        Some((node.at, problem?))
+    })
+}
+
+pub(crate) fn warnings(tree: &Tree, filters: &[String]) -> Vec<Warning> {
+    let mut warnings = match tree.dialect {
+        Dialect::Emqx => emqx::warnings(tree, filters),
+        Dialect::Aws => aws::warnings(tree),
+        Dialect::Rollcall => return Vec::new(),
+    };
+    for item in &tree.select {
+        if let Item::Output { target, naming: Naming::SourceText, .. } = item {
+            let name = first_key(target);
+            warnings.push(difference(format!("the output {name} is named by its text; give it a name with AS")));
+        }
+    }
+    warnings
+}
+
+/// Returns true if the expression at this offset can read a variable or an output of this name.
+fn is_defined(tree: &Tree, name: &str, at: usize) -> bool {
+    // `INCASE` and the `WHERE` of `FOREACH` are evaluated before `DO`.
+    let first_condition = tree.for_each.as_ref().and_then(|each| each.incase.as_ref().or(tree.condition.as_ref()));
+    let mut outputs = tree.select.iter().filter_map(Item::named);
+    tree.is_variable(name)
+        || (first_condition.is_none_or(|condition| at < condition.at)
+            && outputs.any(|(output, node)| output == name && node.descendants().all(|one| one.at < at)))
+}

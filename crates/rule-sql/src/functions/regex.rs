@@ -1,0 +1,125 @@
+//! Regular expressions. One search takes time linear in the text and in the pattern, and is charged for both.
+
+use super::{Call, Function, Prepared, define};
+use crate::error::{Evaluated, RuleError};
+use crate::value::Value;
+use crate::work::STEP_COST;
+use regex_lite::{Captures, Regex, RegexBuilder};
+use std::borrow::Cow;
+
+/// The library does not report the size of a compiled pattern, so the lowest limit that it meets stands for it.
+const SIZE_LIMITS: [usize; 5] = [512, 2 << 10, 8 << 10, 32 << 10, 128 << 10];
+/// This much of a compiled pattern costs one unit of work for each byte of text.
+const SIZE_PER_COST: usize = 32;
+/// The memory of a search grows with the groups times the size.
+const GROUPS_MAX: usize = 64;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    define("regex_match", 2..=2, |call| search(call, |found| found.is_some().into())),
+    define("regexp_substr", 2..=2, |call| search(call, |found| found.map(|groups| Value::from(&groups[0])).into())),
+    define("regex_extract", 2..=2, |call| {
+        search(call, |found| {
+            let mut groups: Vec<_> = found.iter().flat_map(|groups| groups.iter().skip(1)).collect();
+            while groups.pop_if(|group| group.is_none()).is_some() {}
+            Value::array(groups.into_iter().map(|group| group.map_or("", |group| group.as_str())))
+        })
+    }),
+    define("regex_replace", 3..=3, |call| replace(call, erlang_reference)),
+    define("regexp_replace", 3..=3, |call| replace(call, java_reference)),
+];
+
+#[derive(Clone)]
+pub(crate) struct Pattern {
+    regex: Regex,
+    byte_cost: usize,
+    /// True if a search can read far beyond its match, which makes replacing all matches quadratic.
+    reads_ahead: bool,
+}
+
+impl Pattern {
+    pub(super) fn compile(text: &str) -> Result<Self, String> {
+        let mut problem = String::new();
+        for limit in SIZE_LIMITS {
+            match RegexBuilder::new(text).size_limit(limit).build() {
+                Ok(regex) if regex.captures_len() > GROUPS_MAX => problem = "it has too many groups".to_owned(),
+                Ok(regex) => {
+                    let reads_ahead = text.trim_end_matches(['*', '+']).contains(['*', '+', '{']);
+                    return Ok(Pattern { byte_cost: limit / SIZE_PER_COST + regex.captures_len(), regex, reads_ahead });
+                }
+                Err(error) => problem = error.to_string(),
+            }
+        }
+        Err(format!("the regular expression cannot be used: {problem}"))
+    }
+
+    fn of<'a>(call: &Call<'a>) -> Evaluated<Cow<'a, Self>> {
+        if let Prepared::Regex(pattern) = call.prepared {
+            return Ok(Cow::Borrowed(pattern));
+        }
+        let text = call.text(1)?;
+        call.context.work.spend_each(text.len(), SIZE_PER_COST * SIZE_LIMITS.len())?;
+        let pattern = Pattern::compile(&text).map_err(RuleError::Failed)?;
+        call.context.work.spend_each(pattern.byte_cost, SIZE_PER_COST)?;
+        Ok(Cow::Owned(pattern))
+    }
+
+    fn charge(&self, call: &Call<'_>, bytes: usize) -> Evaluated<()> {
+        call.context.work.spend_each(bytes + STEP_COST, self.byte_cost)
+    }
+}
+
+fn search(call: &Call<'_>, result: fn(Option<Captures<'_>>) -> Value) -> Evaluated<Value> {
+    let (text, pattern) = (call.text(0)?, Pattern::of(call)?);
+    pattern.charge(call, text.len())?;
+    Ok(result(pattern.regex.captures(&text)))
+}
+
+/// Returns the group that the start of a replacement refers to, and the rest.
+type Reference = fn(&str) -> Option<(usize, &str)>;
+
+fn replace(call: &Call<'_>, reference: Reference) -> Evaluated<Value> {
+    let (text, pattern, replacement) = (call.text(0)?, Pattern::of(call)?, call.text(2)?);
+    let (mut result, mut end) = (String::new(), 0);
+    pattern.charge(call, text.len())?;
+    for groups in pattern.regex.captures_iter(&text) {
+        let Some(whole) = groups.get(0) else { continue };
+        result += &text[end..whole.start()];
+        end = whole.end();
+        pattern.charge(call, if pattern.reads_ahead { text.len() - end } else { pattern.regex.as_str().len() })?;
+        call.context.work.spend(replacement.len())?;
+        let mut rest = &*replacement;
+        while !rest.is_empty() {
+            let part;
+            (part, rest) = match reference(rest) {
+                Some((group, after)) => (groups.get(group).map_or("", |group| group.as_str()), after),
+                None => {
+                    let literal = rest.strip_prefix('\\').filter(|after| !after.is_empty()).unwrap_or(rest);
+                    literal.split_at(literal.ceil_char_boundary(1))
+                }
+            };
+            call.context.work.spend(part.len())?;
+            result += part;
+        }
+    }
+    Ok((result + &text[end..]).into())
+}
+
+fn group_number(text: &str) -> Option<(usize, &str)> {
+    let (digits, rest) = text.split_at(text.bytes().take(2).take_while(u8::is_ascii_digit).count());
+    Some((digits.parse().ok()?, rest))
+}
+
+/// `&`, `\1`, `\g1` or `\g{1}`.
+fn erlang_reference(text: &str) -> Option<(usize, &str)> {
+    if let Some((group, rest)) = text.strip_prefix("\\g{").and_then(group_number) {
+        return Some((group, rest.strip_prefix('}')?));
+    }
+    let numbered = text.strip_prefix("\\g").or(text.strip_prefix('\\')).and_then(group_number);
+    numbered.or_else(|| Some((0, text.strip_prefix('&')?)))
+}
+
+/// `$1`.
+fn java_reference(text: &str) -> Option<(usize, &str)> {
+    let (digit, rest) = text.strip_prefix('$')?.split_at_checked(1)?;
+    Some((digit.parse().ok()?, rest))
+}
