@@ -3,6 +3,7 @@
 pub(crate) mod announcing;
 pub(crate) mod data_plane;
 pub(crate) mod events;
+pub(crate) mod exports;
 pub(crate) mod filtering;
 pub(crate) mod folding;
 pub(crate) mod inbox_group;
