@@ -4,15 +4,35 @@ use super::{COMMIT_REPLY, RECOVERY, RULE, TABLE, await_result, proxy_to, sink_at
 use crate::integration::{await_sink, connect, get, start, status::run};
 use crate::rules::{api, client::Client, put_rule as put};
 use rollcall_test_cluster::mqtt::{Publish, properties};
-use rollcall_test_cluster::{Options, deadline};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use rollcall_test_servers::{Postgres, PostgresOptions};
 use serde_json::{Value, json};
+
+fn the_example_of_the_manual_works(cluster: &Cluster, server: &Postgres) {
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/integrations/postgres.md")).unwrap();
+    let blocks: Vec<_> = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect();
+    server.query(blocks[0]);
+    let [mut sink, rule] = [1, 2].map(|index| serde_json::from_str::<Value>(blocks[index]).unwrap());
+    for field in ["url", "password"] {
+        sink[field] = sink_at(&server.address(), "")[field].clone();
+    }
+    put(cluster, "sinks/temperatures", &sink);
+    put(cluster, "rules/temperatures", &rule);
+    Client::clean(cluster, 0, "boiler").publish(Publish::new("sensors/1", r#"{"temp":21.5}"#).at(1, 1));
+    await_result(
+        server,
+        "SELECT device, celsius, time BETWEEN now() - interval '1h' AND now() FROM temperatures",
+        "boiler|21.5|t",
+    );
+}
 
 #[test]
 fn retries_skips_and_a_recreated_sink_write_each_row_once() {
     let Some(server) = Postgres::start("operating a PostgreSQL sink", &PostgresOptions::default()) else { return };
     server.query(&format!("{TABLE}; ALTER TABLE readings ADD CONSTRAINT positive CHECK (n > 0)"));
     let cluster = &start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
+    the_example_of_the_manual_works(cluster, &server);
     let link = proxy_to(server.address());
     let sink = sink_at(&link.address.to_string(), "readings");
     connect(cluster, "db", RULE, &sink);
