@@ -159,7 +159,12 @@ pub(crate) fn total_order(left: &Value, right: &Value) -> Ordering {
         Value::Array(_) => 6,
         Value::Text(_) | Value::Bytes(_) => 7,
     };
-    let difference = |(a, b)| Some(total_order(a, b)).filter(|ordering| ordering.is_ne());
+    order_by_rank(left, right, rank)
+}
+
+/// `rank` orders the types, and the two booleans.
+pub(crate) fn order_by_rank(left: &Value, right: &Value, rank: fn(&Value) -> usize) -> Ordering {
+    let difference = |(a, b)| Some(order_by_rank(a, b, rank)).filter(|ordering| ordering.is_ne());
     match (left, right) {
         (Value::Array(a), Value::Array(b)) => {
             a.iter().zip(b.iter()).find_map(difference).unwrap_or(a.len().cmp(&b.len()))

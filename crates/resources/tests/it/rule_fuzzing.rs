@@ -6,7 +6,8 @@ use rollcall_resources::integration::{RecordFields, RuleDialect, RuleOutput, Rul
 use rollcall_test_fuzzing::{Target, run, shape};
 
 const PAYLOAD: &str = r#"{"i":-9223372036854775808,"f":1e308,"t":"aßé_😀","b":true,"n":null,"a":[1,"2",{"k":[]}]}"#;
-const STATEMENTS: [&str; 8] = [
+const STATEMENTS: [&str; 9] = [
+    r#"SELECT jq('def f($x): {k: "\($x)"}; .a[1:] as $a | del(.a[0]) | .i += 1 | f($a[]?) // -1', payload) FROM 't'"#,
     "SELECT *, payload.i * -2 div 3 AS x.y, x.y % 7 AS z FROM 'é/#', \"+\" WHERE topic =~ '#'; -- c",
     "FOREACH payload.a[1..-1] AS e DO e.k[1] AS k, [e, {'a': 1}] AS l INCASE is_map(e) FROM \"#\"",
     "SET @v = f / 3 SELECT VALUE (SELECT k FROM a AS e WHERE @v IN [1.5]) FROM # WHERE EXISTS (SELECT * FROM a)",

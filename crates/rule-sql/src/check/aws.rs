@@ -55,6 +55,10 @@ fn check_node(node: &Node) -> Option<Warning> {
             let message = "/ gives an integer for two integers, as AWS documents; for a fraction, write 10.0 for 10";
             Some(warning("integer_division", message))
         }
+        Kind::Or if node.children.windows(2).any(|pair| pair[0].names().ne(pair[1].names())) => Some(difference(
+            "OR is true if one side is, even if the other reads a missing field; AWS may treat that as undefined",
+        )),
+        _ if node.function_name() == "bitnot" => Some(difference("bitnot() inverts the sign too: bitnot(13) is -14")),
         _ if node.function_name() == "principal" => {
             Some(difference("principal() is the client's user name, not the id of its certificate"))
         }

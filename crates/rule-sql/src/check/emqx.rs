@@ -51,6 +51,7 @@ pub(super) fn warnings(tree: &Tree, filters: &[String]) -> Vec<Warning> {
 
 fn check_node(tree: &Tree, node: &Node, known: &BTreeSet<&str>) -> Option<Warning> {
     let has_local = || node.children.iter().any(|one| one.as_literal().and_then(Value::as_str) == Some("local"));
+    let program = node.children.first().and_then(Node::as_literal).and_then(Value::as_str).unwrap_or_default();
     match node.function_name() {
         "format_date" | "date_to_unix_ts" | "timezone_to_offset_seconds" if !has_local() => return None,
         name @ ("format_date"
@@ -61,6 +62,9 @@ fn check_node(tree: &Tree, node: &Node, known: &BTreeSet<&str>) -> Option<Warnin
             return Some(difference(format!(
                 "{name}() uses UTC as the local time zone; format_date() takes an offset"
             )));
+        }
+        "jq" if ["to_entries", "keys_unsorted", ".[]", "paths", "tojson"].iter().any(|part| program.contains(part)) => {
+            return Some(difference("jq() visits the fields of an object in the order of their names"));
         }
         _ => {}
     }

@@ -44,7 +44,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     define("transform", 3..=3, enrich_array),
 ];
 
-pub(super) fn entry((key, value): (&String, &Value)) -> Value {
+fn entry((key, value): (&String, &Value)) -> Value {
     Value::object([("key", key.as_str().into()), ("value", value.clone())])
 }
 

@@ -4,6 +4,7 @@ mod binary;
 mod call;
 mod collections;
 mod context;
+mod jq;
 mod message;
 mod numbers;
 mod regex;
@@ -24,9 +25,10 @@ use std::ops::RangeInclusive;
 const ANY: usize = usize::MAX;
 /// The cost of a call, apart from the size of its arguments.
 const CALL_COST: usize = 32;
-const TABLES: [&[Function]; 8] = [
+const TABLES: [&[Function]; 9] = [
     binary::FUNCTIONS,
     collections::FUNCTIONS,
+    jq::FUNCTIONS,
     message::FUNCTIONS,
     numbers::FUNCTIONS,
     regex::FUNCTIONS,
@@ -73,6 +75,7 @@ pub(crate) struct Function {
 pub(crate) enum Prepared {
     Nothing,
     Regex(Box<regex::Pattern>),
+    Jq(Box<jq::Program>),
 }
 
 const fn define(name: &'static str, arity: RangeInclusive<usize>, run: fn(&Call<'_>) -> Evaluated<Value>) -> Function {
@@ -101,7 +104,7 @@ impl Function {
     }
 
     pub(crate) fn is_expensive(&self) -> bool {
-        self.name.starts_with("regex") || self.name.contains("zip") || matches!(self.name, "pad" | "transform")
+        self.name.starts_with("regex") || self.name.contains("zip") || matches!(self.name, "jq" | "pad" | "transform")
     }
 
     pub(crate) fn depends_on_dialect(&self) -> bool {
@@ -135,6 +138,8 @@ impl Function {
             (name, [_, Some(pattern), ..]) if name.starts_with("regex") => {
                 regex::Pattern::compile(pattern).map(|pattern| Prepared::Regex(pattern.into()))
             }
+            ("jq", [Some(text), ..]) => jq::Program::compile(text).map(|program| Prepared::Jq(program.into())),
+            ("jq", _) => Err("the program must be a string literal".to_owned()),
             (name, _) => time::check(name, literals).map(|()| Prepared::Nothing).map_err(|error| error.to_string()),
         }
     }

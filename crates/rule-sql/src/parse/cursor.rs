@@ -63,7 +63,11 @@ impl<'a> Cursor<'a> {
         self.end = self.at + bytes;
         loop {
             rest = rest.trim_start();
-            let line = rest.strip_prefix("--").map(|text| text.split_once('\n').unwrap_or_default().1);
+            // EMQX's manual also writes comments with `##`.
+            let line = rest
+                .strip_prefix("--")
+                .or(rest.strip_prefix("##"))
+                .map(|text| text.split_once('\n').unwrap_or_default().1);
             let block = || Some(rest.strip_prefix("/*")?.split_once("*/")?.1);
             let Some(after) = line.or_else(block).or_else(|| rest.strip_prefix('\u{FEFF}')) else { break };
             (rest, self.is_extended) = (after, true);

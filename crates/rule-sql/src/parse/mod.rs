@@ -99,7 +99,8 @@ impl Cursor<'_> {
             return Ok(vec![Item::Value(self.expression()?)]);
         }
         let mut items = vec![self.item()?];
-        while self.symbol(",") {
+        // AWS's tutorial has a comma before `FROM`.
+        while self.symbol(",") && !(self.dialect == Dialect::Aws && self.is_word("FROM")) {
             items.push(self.item()?);
         }
         Ok(items)

@@ -54,6 +54,11 @@ fn statements_mean_what_they_do_in_emqx() {
 }
 
 #[test]
+fn programs_mean_what_they_do_in_jq() {
+    check("jq.txt");
+}
+
+#[test]
 fn statements_mean_what_they_do_in_aws() {
     check("aws.txt");
 }

@@ -21,6 +21,10 @@ fn every_way_to_multiply_work_reaches_the_limit() {
         ("emqx", select("[-9223372036854775808..9223372036854775807]"), ""),
         ("emqx", select("regex_match(payload, '(a{30}){30}b')"), &text),
         ("emqx", select("regex_replace(payload, 'a.*b|a', '')"), &text[..3_000]),
+        ("emqx", select("jq('def f: [f?]; f', '1')"), ""),
+        ("emqx", select("jq('def f: 1 + f; f', '1')"), ""),
+        ("emqx", select("jq('reduce range(99) as $i (.; [., .])', '1')"), ""),
+        ("emqx", select("jq('.[1e18] = 1', '[]')"), ""),
         ("emqx", aliases(40, "[a, a]"), ""),
         ("emqx", aliases(40, "a + a"), ""),
         ("emqx", aliases(40, "bin2hexstr(a)"), ""),
@@ -50,6 +54,9 @@ fn nesting_is_limited_and_chains_are_not() {
     {
         let [deepest, deeper] = [32, 33].map(|depth| run(format!("{}a{}", open.repeat(depth), close.repeat(depth))));
         assert!(deepest.starts_with('{') && deeper.contains("nested more than 32"), "{open}: {deepest} {deeper}");
+    }
+    for open in ["(", "{", "-", "\"\\(", "if ", "1+", ".a", "def f:"] {
+        assert!(run(format!("jq('{}', a)", open.repeat(2_000))).contains("nested too deeply"), "{open}");
     }
     assert_eq!(run(["1"; 8_000].join("+")), r#"{"v":8000}"#);
     assert!(run(["1"; 9_000].join("+")).contains("longer than"));
