@@ -79,6 +79,7 @@ pub(crate) fn of_source(name: &str, settings: &SourceSettings, stored: &Resource
 /// Checks a rule against one of its sinks. Both show the result, so a message names both. `field` is the sink's.
 fn of_route(rule: &CompiledRule, sink_name: &str, sink: &CompiledSink) -> Vec<ResourceWarning> {
     let mut warnings = templates::check_variables(rule, sink_name, sink);
+    warnings.extend(templates::check_columns(rule, sink_name, sink));
     warnings.extend(templates::check_topic(rule, sink_name, sink));
     warnings
 }

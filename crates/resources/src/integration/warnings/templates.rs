@@ -4,8 +4,9 @@ use super::statement::missing_event_field;
 use crate::{
     ResourceWarning,
     integration::{
-        CompiledRule, CompiledSink, RecordFields, RuleStatement, SinkTarget, kafka_topic_problem,
-        record_fields::first_key, rocketmq_topic_problem,
+        CompiledRule, CompiledSink, FieldPath, RecordFields, RuleStatement, SinkTarget, kafka_topic_problem,
+        record_fields::{first_key, is_built_in},
+        rocketmq_topic_problem,
     },
 };
 use rollcall_contracts::is_event_topic;
@@ -35,6 +36,27 @@ pub(super) fn check_variables(rule: &CompiledRule, sink_name: &str, sink: &Compi
         let message = format!("with rule {:?}, ${{{name}}} in the {field} of sink {sink_name:?} {problem}", rule.name);
         Some(ResourceWarning::new(code, field, message))
     }))
+}
+
+/// Finds a column of a PostgreSQL sink whose field the rule never outputs.
+pub(super) fn check_columns(rule: &CompiledRule, sink_name: &str, sink: &CompiledSink) -> Option<ResourceWarning> {
+    let SinkTarget::Postgres(postgres) = &sink.target else { return None };
+    let parsed = &rule.statement.parsed;
+    if parsed.passes_payload() || parsed.may_output("payload") || sink.templates().any(|(field, _)| field == "value") {
+        return None;
+    }
+    let is_output = |name: &str| {
+        parsed.may_output(name) || parsed.outputs().any(|(output, _)| first_key(output).eq_ignore_ascii_case(name))
+    };
+    let is_missing = |path: FieldPath| match path.keys.as_slice() {
+        [first, name, ..] if first == "payload" => !is_output(name),
+        [name, ..] => !is_built_in(name) && !is_output(name),
+        [] => false,
+    };
+    let (column, field) = postgres.columns.iter().find(|(_, field)| FieldPath::parse(field).is_ok_and(is_missing))?;
+    let message =
+        format!("rule {:?} has no output {field:?} for the column {column:?} of sink {sink_name:?}", rule.name);
+    Some(ResourceWarning::new("empty_variable", "columns", message))
 }
 
 fn variable_problem(rule: &RuleStatement, path: &[Segment]) -> Option<(&'static str, String)> {

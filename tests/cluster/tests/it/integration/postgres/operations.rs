@@ -25,6 +25,10 @@ fn the_example_of_the_manual_works(cluster: &Cluster, server: &Postgres) {
         "SELECT device, celsius, time BETWEEN now() - interval '1h' AND now() FROM temperatures",
         "boiler|21.5|t",
     );
+
+    sink["columns"] = json!({"celsius": "Celsius", "device": "clientid", "time": "ts"});
+    let saved = api(cluster, 0, "PUT", "sinks/temperatures", &sink).text();
+    assert!(saved.contains(r#"has no output \"ts\""#), "{saved}");
 }
 
 #[test]
