@@ -118,7 +118,10 @@ def tests_each_rule_template_and_stops_at_a_misspelt_field(t) -> None:
         browser.shows("#test [role=status]", "Matched")
         assert not browser.all("#test .notice"), template
         assert template == "alerts" or "null" not in browser.text("#test pre"), template
-    browser.fill("#rule", name="typo", sql='SELECT raeson FROM "$events/client_disconnected"')
+    browser.fill("#rule", dialect="emqx", sql='FOREACH [1, 2] DO item * payload.temp AS n FROM "#"')
+    browser.click("Run test")
+    browser.shows("#test [role=status]", '"n": 70')
+    browser.fill("#rule", name="typo", dialect="rollcall", sql='SELECT raeson FROM "$events/client_disconnected"')
     browser.click("Save")
     browser.shows("#rule [role=status]", "raeson is always NULL")
     assert browser.find_button("Save with warnings", "#rule")

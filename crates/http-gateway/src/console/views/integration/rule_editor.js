@@ -24,6 +24,15 @@ const TEMPLATE_FIELD = {
   options: [["", "Custom"], ...Object.entries(RULE_TEMPLATES).map(([name, { label }]) => /** @type {[string, string]} */ ([name, label]))],
 };
 
+/** @type {Field} */
+const DIALECT_FIELD = {
+  name: "dialect",
+  label: "Dialect",
+  type: "select",
+  options: [["", "Not named"], ["rollcall", "Rollcall"], ["emqx", "EMQX"], ["aws", "AWS IoT"]],
+  hint: "The product for which the statement was written.",
+};
+
 /** @param {Route} route */
 export function RuleEditor({ name }) {
   const loaded = useLoad(name, async (signal) => (name ? readForUpdate(`rules/${segment(name)}`, signal) : NEW_RULE), ONCE);
@@ -37,17 +46,19 @@ function Editor({ existing, stored }) {
   // The ETag must stay that of the version which the form started from.
   const [headers] = useState(stored.headers);
   const { data: sinks } = useQuery("sinks");
-  const [checked, setChecked] = useState({ sql: stored.value.sql, warnings: stored.value.warnings });
-  const shownWarnings = checked.sql === values.sql ? checked.warnings : undefined;
+  const [checked, setChecked] = useState({ sql: stored.value.sql, dialect: stored.value.dialect, warnings: stored.value.warnings });
+  const dialect = values.dialect || undefined;
+  const isChecked = checked.sql === values.sql && checked.dialect === dialect;
+  const shownWarnings = isChecked ? checked.warnings : undefined;
   const template = Object.keys(RULE_TEMPLATES).find((name) => RULE_TEMPLATES[name].sql === values.sql);
   const form = useSubmit(async () => {
-    if (checked.sql !== values.sql) {
-      // Warnings do not depend on the message.
-      const test = await request("rules/test", { method: "POST", body: { sql: values.sql, message: { topic: "sample" } } });
-      setChecked({ sql: values.sql, warnings: test.warnings });
+    if (!isChecked) {
+      // Warnings do not depend on the message. No wildcard selects this topic, so the statement cannot fail on it.
+      const test = await request("rules/test", { method: "POST", body: { sql: values.sql, dialect, message: { topic: "$sample" } } });
+      setChecked({ sql: values.sql, dialect, warnings: test.warnings });
       if (test.warnings?.length) return;
     }
-    const { warnings } = await request(`rules/${segment(values.name ?? "")}`, { method: "PUT", headers, body: values });
+    const { warnings } = await request(`rules/${segment(values.name ?? "")}`, { method: "PUT", headers, body: { ...values, dialect } });
     // The list shows the warnings.
     toast(`Saved rule ${values.name}${warnings?.length ? " with warnings" : ""}.`);
     navigate(href("rules"));
@@ -56,6 +67,7 @@ function Editor({ existing, stored }) {
   const fields = [
     { name: "name", label: "Name", required: true, disabled: Boolean(existing) },
     { name: "sql", label: "Statement", type: "textarea", rows: 7, required: true, hint: 'For example: SELECT payload.temp AS t, clientid FROM "sensors/#" WHERE payload.temp > 30' },
+    DIALECT_FIELD,
     { name: "sinks", label: "Sinks", type: "checks", options: sinks?.items.map(({ name }) => name), hint: sinks?.items.length === 0 ? "A rule needs at least one sink." : undefined },
     { name: "remark", label: "Remark" },
     { name: "enabled", label: "Enabled", type: "checkbox" },
@@ -65,30 +77,32 @@ function Editor({ existing, stored }) {
       <${Card} title="Rule" id="rule" actions=${html`<${Button} needs="admin" onClick=${() => editResource("sinks")}>Create sink<//>`}>
         <form class="stack" onSubmit=${form.submit}>
           ${!existing && html`
-            <${Fields} fields=${[TEMPLATE_FIELD]} values=${{ template }} onChange=${(chosen) => setValues({ ...values, sql: RULE_TEMPLATES[chosen.template]?.sql ?? "" })} />`}
+            <${Fields} fields=${[TEMPLATE_FIELD]} values=${{ template }} onChange=${(chosen) => setValues({ ...values, sql: RULE_TEMPLATES[chosen.template]?.sql ?? "", dialect: RULE_TEMPLATES[chosen.template]?.dialect })} />`}
           <${Fields} fields=${fields} values=${values} onChange=${setValues} />
           <div role="status" class="stack">${warningNotices(shownWarnings)}</div>
           <${SubmitRow} ...${form} label=${shownWarnings?.length ? "Save with warnings" : "Save"} needs="admin" />
         </form>
       <//>
-      <${TestPanel} sql=${values.sql} />
+      <${TestPanel} sql=${values.sql} dialect=${dialect} />
     </div>`;
 }
 
-/** @param {{ sql: string }} props */
-function TestPanel({ sql }) {
+/** @param {{ sql: string, dialect?: string }} props */
+function TestPanel({ sql, dialect }) {
   const [sample, setSample] = useState(/** @type {Values} */ ({ topic: "", client_id: "sample", username: "device", qos: "1", payload: "" }));
-  const [result, setResult] = useState(/** @type {Api.RuleTestResult & { sql: string, sample: Values } | null} */ (null));
+  const [result, setResult] = useState(/** @type {Api.RuleTestResult & { sql: string, dialect?: string, sample: Values } | null} */ (null));
   const form = useSubmit(async () => {
     const { topic, client_id, username, qos, payload, properties } = sample;
     /** @type {Api.GivenMessage} */
     const message = { topic, payload, client_id: client_id || undefined, qos: Number(qos), properties: { user_properties: parseProperties(properties) } };
-    const run = (/** @type {Api.GivenMessage} */ given) => request("rules/test", { method: "POST", body: { sql, message: given, username } });
-    let tested = await run(message);
-    // The node has samples only of events.
-    if (!topic && !payload && !tested.sample_payload) tested = { ...(await run({ ...message, payload: SAMPLE_PAYLOAD })), sample_payload: SAMPLE_PAYLOAD };
-    setResult({ ...tested, sql, sample });
+    const run = (/** @type {Api.GivenMessage} */ given) => request("rules/test", { method: "POST", body: { sql, dialect, message: given, username } });
+    // The node has samples only of events, and a statement may fail on an empty payload.
+    const isBlank = !topic && !payload;
+    let tested = isBlank ? await run(message).catch(() => null) : await run(message);
+    if (!tested || (isBlank && !tested.sample_payload)) tested = { ...(await run({ ...message, payload: SAMPLE_PAYLOAD })), sample_payload: SAMPLE_PAYLOAD };
+    setResult({ ...tested, sql, dialect, sample });
   });
+  const current = result?.sql === sql && result.dialect === dialect ? result : null;
   const fields = (/** @type {Field[]} */ list) => html`<${Fields} fields=${list} values=${sample} onChange=${setSample} />`;
   return html`
     <${Card} title="Test" id="test">
@@ -99,14 +113,20 @@ function TestPanel({ sql }) {
         <${SubmitRow} ...${form} label="Run test" kind=""><span class="soft">Nothing is published.</span><//>
       </form>
       <div role="status" class="stack">
-        ${result?.sql === sql && warningNotices(result.warnings)}
-        ${result?.sql === sql && result.sample === sample && (result.matched
-          ? html`<p>${badge("good", "Matched")} ${result.output ? "Sinks receive:" : "Sinks receive the payload unchanged."}</p>
-              ${result.output && html`<pre>${JSON.stringify(result.output, null, 2)}</pre>`}`
-          : html`<p>${badge("warn", "No match")} The message does not pass the ${result.rejected_by?.toUpperCase()} clause.</p>`)}
-        ${result?.sql === sql && result.sample === sample && generatedSample(result, sample, setSample)}
+        ${warningNotices(current?.warnings)}
+        ${current?.sample === sample && verdict(current)}
+        ${current?.sample === sample && generatedSample(current, sample, setSample)}
       </div>
     <//>`;
+}
+
+/** @param {Api.RuleTestResult} result */
+function verdict({ matched, rejected_by, output, outputs }) {
+  if (!matched) return html`<p>${badge("warn", "No match")} The message does not pass the ${rejected_by?.toUpperCase()} clause.</p>`;
+  const records = outputs ?? (output ? [output] : []);
+  return html`
+    <p>${badge("good", "Matched")} ${records.length ? "Sinks receive:" : "Sinks receive the payload unchanged."}</p>
+    ${records.map((record) => html`<pre>${JSON.stringify(record, null, 2)}</pre>`)}`;
 }
 
 /** @type {(result: Api.RuleTestResult, sample: Values, setSample: (sample: Values) => void) => Html} */

@@ -1,8 +1,8 @@
 // Statements from which a new rule can start.
 
-/** @type {Record<string, { label: string, sql: string }>} */
+/** @type {Record<string, { label: string, sql: string, dialect?: "rollcall" }>} */
 export const RULE_TEMPLATES = {
-  messages: { label: "Forward messages unchanged", sql: 'SELECT * FROM "sensors/#"' },
+  messages: { label: "Forward messages unchanged", sql: "SELECT * FROM 'sensors/#'" },
   threshold: { label: "Readings above a threshold", sql: 'SELECT clientid, timestamp, payload.temp AS temp\nFROM "sensors/#"\nWHERE payload.temp > 30' },
   presence: {
     label: "Online status of each client",
@@ -10,6 +10,7 @@ export const RULE_TEMPLATES = {
   },
   lost: {
     label: "Lost connections",
+    dialect: "rollcall",
     sql: `SELECT clientid, reason, connected_at, disconnected_at\nFROM "$events/client_disconnected"\nWHERE reason IN ('connection_lost', 'keepalive_timeout')`,
   },
   subscriptions: { label: "Subscription changes", sql: 'SELECT event, clientid, topic, qos\nFROM "$events/session_subscribed", "$events/session_unsubscribed"' },

@@ -13,8 +13,12 @@ import { warningNotices } from "./warnings.js";
 export function Rules() {
   const loaded = useQuery("rules");
   const counters = useQuery("rule-counters");
-  /** @type {(field: Exclude<keyof Api.RuleCounters, "name">) => (rule: { name: string }) => string} */
+  /** @type {(field: Exclude<keyof Api.RuleCounters, "name" | "last_error">) => (rule: { name: string }) => string} */
   const count = (field) => (rule) => number(counters.data?.rules.find(({ name }) => name === rule.name)?.[field]);
+  const lastError = (/** @type {string} */ rule) => {
+    const error = counters.data?.rules.find(({ name }) => name === rule)?.last_error;
+    return error && html`<p class="soft">Last error: ${error}</p>`;
+  };
   const create = html`<${Button} needs="admin" kind="primary" onClick=${() => navigate(href("rules", "", { new: 1 }))}>Create rule<//>`;
   return html`
     <${Page} title="Rules" intro="A rule selects messages and events with SQL, and sends them to sinks. Each node counts from its last start." actions=${create}>
@@ -28,7 +32,7 @@ export function Rules() {
           columns: [
             ["Name", ({ name }) => html`<a href=${href("rules", name)}>${name}</a>`],
             ["State", ({ enabled }) => (enabled ? badge("good", "Enabled") : badge("plain", "Disabled"))],
-            ["Statement", ({ sql, warnings }) => [code(sql), warningNotices(warnings)], "wide"],
+            ["Statement", ({ name, sql, dialect, warnings }) => [dialect && badge("plain", dialect), " ", code(sql), warningNotices(warnings), lastError(name)], "wide"],
             ["Sinks", ({ sinks }) => sinks.map((sink) => html`<div><a href=${href("sinks", sink)}>${sink}</a></div>`)],
             ["Matched", count("matched"), "number"],
             ["Filtered", count("filtered"), "number"],
