@@ -248,5 +248,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The rule {{ $labels.rule }} skips messages that exceed its work limit"
+          summary: "The rule {{ $labels.rule }} skips messages because of errors or its work limit"
           description: The skipped messages do not reach the rule's sinks. Simplify the rule.
