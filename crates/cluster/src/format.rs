@@ -2,7 +2,7 @@
 //! later.
 
 use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, PasswordVerifiers, Resources};
-use rollcall_types::NodeId;
+use rollcall_types::{ClusterTime, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -19,6 +19,8 @@ pub enum SnapshotSection {
     StagedResources(Resources),
     /// Added in format 8.
     Verifiers(PasswordVerifiers),
+    /// Added in format 8.
+    LastBackup(ClusterTime),
 }
 
 impl ClusterState {
@@ -53,6 +55,7 @@ impl ClusterState {
         if self.verifiers.key().is_some() {
             sections.push(SnapshotSection::Verifiers(self.verifiers.clone()));
         }
+        sections.extend(self.last_backup_at.map(SnapshotSection::LastBackup));
         sections
     }
 
@@ -66,6 +69,7 @@ impl ClusterState {
                 SnapshotSection::Resources(resources) => self.resources = resources,
                 SnapshotSection::StagedResources(staged) => self.staged_resources = staged,
                 SnapshotSection::Verifiers(verifiers) => self.verifiers = verifiers,
+                SnapshotSection::LastBackup(at) => self.last_backup_at = Some(at),
             }
         }
         self

@@ -90,6 +90,9 @@ pub struct ClusterState {
     /// Snapshots store the password verifiers as a section while they have a key.
     #[serde(skip)]
     pub(crate) verifiers: crate::PasswordVerifiers,
+    /// Snapshots store it as a section. A restore does not copy it.
+    #[serde(skip)]
+    pub(crate) last_backup_at: Option<ClusterTime>,
 }
 
 impl ClusterState {
@@ -291,6 +294,12 @@ impl ClusterState {
     /// Returns the real time at which the last applied command was proposed.
     pub(crate) fn real_now(&self) -> ClusterTime {
         self.real_time.to_wall_clock(self.time)
+    }
+
+    /// Returns the real-world time at which a stored backup was last confirmed.
+    #[must_use]
+    pub fn last_backup_at(&self) -> Option<ClusterTime> {
+        self.last_backup_at
     }
 
     /// Attaches the real-time mapping that was loaded from a snapshot.

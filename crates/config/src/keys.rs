@@ -162,6 +162,8 @@ key("limits.pending_calls", U32, "Maximum pending calls to devices per node, cou
     key("auth.password_verifiers", ValueKind::Boolean, "Whether users with role `client` get a replicated verifier, so that their logins need no password hash. Needs a cluster.secret of at least 16 bytes. Use the same value on all nodes: `false` deletes the verifiers."),
     key("auth.bind_account", ValueKind::Boolean, "Whether to reject a client id for which another user has a connection or a stored session."),
     key("auth.bind_client_id", ValueKind::Choice(&["free", "username", "common_name"]), "What a client id must equal: anything, the user name, or the common name of the client's certificate. Other clients are rejected."),
+    key("auth.backup_token", ValueKind::Secret, "A bearer token that can only download and confirm backups: at least 32 random characters."),
+    key("auth.backup_token_file", ValueKind::Path, "File that contains the token, in place of auth.backup_token."),
     key("auth.bootstrap_users", ValueKind::Tables, "Users created once, when the cluster is bootstrapped."),
     key("auth.bootstrap_users[].username", ValueKind::Text, "1 to 256 bytes, no colon, no control characters."),
     key("auth.bootstrap_users[].password", ValueKind::Secret, "The password. Set this or password_file."),

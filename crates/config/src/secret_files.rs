@@ -13,6 +13,8 @@ pub(crate) fn read_files(config: &mut Config, admin_password_file: Option<&Path>
         let place = format!("auth.bootstrap_users[{index}].password");
         fill_from_file(&mut user.password, user.password_file.as_deref(), &place, &format!("{place}_file"))?;
     }
+    let (token, file) = (&mut config.auth.backup_token, config.auth.backup_token_file.as_deref());
+    fill_from_file(token, file, "auth.backup_token", "auth.backup_token_file")?;
     let jwt = &mut config.auth.jwt;
     fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
     let (postgres, key) = (&mut config.auth.postgres, "auth.postgres.password");

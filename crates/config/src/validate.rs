@@ -23,6 +23,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// Each accepted secret can add one attempt to a handshake between nodes.
 const ACCEPTED_SECRETS_MAX: usize = 4;
 const USERNAME_BYTES_MAX: usize = 256;
+const BACKUP_TOKEN_BYTES_MIN: usize = 32;
 /// Each partition is a Raft group on every node that has a replica, so their number is limited.
 const PARTITIONS_MAX: u16 = 1_024;
 const DRAIN_TIMEOUT_S_MAX: u32 = 86_400;
@@ -52,6 +53,7 @@ impl Config {
         findings.check_node(self);
         findings.check_cluster(&self.cluster);
         findings.check_mesh(self);
+        findings.check_backup_token(self);
         findings.check_listeners(self);
         findings.check_exposure(self);
         findings.check_anonymous_access(self);
@@ -183,6 +185,16 @@ impl Validator {
             } else if !seen.insert(seed) {
                 self.add_error(format!("cluster.seeds lists {seed} twice"));
             }
+        }
+    }
+
+    fn check_backup_token(&mut self, config: &Config) {
+        let Some(token) = config.auth.backup_token.as_ref().map(|secret| secret.reveal()) else { return };
+        if token.len() < BACKUP_TOKEN_BYTES_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            self.add_error(format!(
+                "auth.backup_token must have at least {BACKUP_TOKEN_BYTES_MIN} ASCII characters and no spaces; \
+                 generate one with `openssl rand -hex 32`"
+            ));
         }
     }
 

@@ -63,6 +63,8 @@ pub struct GatewayConfig {
     pub client_id_bytes_max: usize,
     /// Whether offline sessions queue QoS 0 messages. Message traces explain a missing delivery with it.
     pub queue_qos_0: bool,
+    /// A bearer token that can only download and confirm backups.
+    pub backup_token: Option<Arc<str>>,
     /// Whether a caller is kept from acting as a client id that has a device identity.
     pub identities_reserve_client_ids: bool,
     /// The cluster name. Pagination cursors are valid only in the cluster that issued them.
@@ -98,6 +100,7 @@ impl Default for GatewayConfig {
             keep_alive: Duration::from_secs(75),
             client_id_bytes_max: CLIENT_ID_BYTES_MAX,
             queue_qos_0: false,
+            backup_token: None,
             identities_reserve_client_ids: false,
             cluster: String::new(),
             long_polls_max: 10_000,

@@ -1,10 +1,10 @@
 //! Endpoints to download a backup and to restore one into a new cluster. Both stream the file and never hold it in
 //! memory.
 
-use crate::{call::Call, caller::Caller};
+use crate::{call::Call, caller::Caller, condition, path::Endpoint};
 use actix_http::{
     Method, Payload, Request, Response, StatusCode,
-    header::{CONTENT_DISPOSITION, HeaderValue},
+    header::{AUTHORIZATION, CONTENT_DISPOSITION, HeaderValue},
 };
 use actix_web::rt::time::timeout;
 use async_trait::async_trait;
@@ -12,18 +12,20 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use rollcall_api_model::{Backup, Restored};
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::{ChunkStream, RestoreError, RestoreOptions, StreamTruncated};
+use rollcall_contracts::{Account, AccountOrigin, ChunkStream, RestoreError, RestoreOptions, Role, StreamTruncated};
 use rollcall_http_gateway::{
     body::Body,
     data_plane::worker::{Worker, into_buffered},
     error_response::Problem,
     in_runtime::InRuntime,
     request::{
+        authentication::source_address,
         body,
         parameters::{BadParameter, Parameters},
     },
     response::{json, uncached_response},
 };
+use sha2::{Digest as _, Sha256};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -36,6 +38,29 @@ const BUFFERED_CHUNKS_MAX: usize = 4;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep discarding a rejected upload, so that the client can read the error response.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Names the backup token in the audit log. No user name has a colon.
+const TOKEN_CALLER: &str = "token:backup";
+const ID_DIGITS: usize = 32;
+
+/// Returns the caller if the request has `auth.backup_token` and downloads or confirms a backup. No other code knows
+/// that token, so it is invalid everywhere else.
+pub(super) fn token_caller(
+    worker: &Worker,
+    request: &Request,
+    endpoint: &Endpoint,
+    method: &Method,
+) -> Option<Result<Caller, Problem>> {
+    let is_download = *endpoint == Endpoint::Backup && *method == Method::GET;
+    let token =
+        worker.backup_token.as_deref().filter(|_| is_download || matches!(endpoint, Endpoint::ConfirmBackup(_)))?;
+    let (scheme, given) = request.head().headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    // The time to compare hashes reveals nothing about the token.
+    if !scheme.eq_ignore_ascii_case("bearer") || Sha256::digest(given.trim()) != Sha256::digest(token) {
+        return None;
+    }
+    let account = Account { origin: AccountOrigin::ApiToken, ..Account::new(TOKEN_CALLER, Role::Client) };
+    Some(Caller::from_account(&worker.deps, Arc::new(account), source_address(request)))
+}
 
 pub(super) async fn respond(
     worker: &Worker,
@@ -95,6 +120,25 @@ pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
         {}
     });
     Ok(download_response(StatusCode::OK).map_body(|_, _| Body::File(receiver)))
+}
+
+/// Reports that a backup is verified and stored, which resets the metric for the age of the last backup.
+#[utoipa::path(
+    post,
+    path = "/api/v1/backup/{id}/confirm",
+    params(("id" = String, Path, description = "the backup's id", pattern = "^[0-9a-fA-F]{32}$")),
+    responses((status = 204, description = "success")),
+)]
+pub(super) async fn confirm(call: &Call<'_>, request: &mut Request, id: &str) -> Result<Response<Bytes>, Problem> {
+    body::ignore(request).await?;
+    if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(BadParameter::Invalid("the id of a backup has 32 hexadecimal digits").into());
+    }
+    if call.read_state(|state| state.format_version_in_use() < AuditAction::ConfirmBackup.format_version())? {
+        return Err(Problem::OLDER_MEMBERS);
+    }
+    call.record_audit(AuditAction::ConfirmBackup, id, "").await?;
+    Ok(condition::no_content())
 }
 
 /// Restores a backup into a new cluster, which must have no clients, retained messages or users of its own. No node

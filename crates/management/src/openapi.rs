@@ -163,6 +163,7 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         log_level::get,
         log_level::put,
         backup::take,
+        backup::confirm,
         backup::restore,
         members::drain,
         members::undrain,

@@ -101,6 +101,7 @@ pub(super) enum Endpoint {
     Refusals,
     Authenticators,
     Backup,
+    ConfirmBackup(String),
     ResourceKinds,
     /// All resources of a kind.
     Resources(String),
@@ -320,6 +321,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("resource-kinds", READ_METHODS, Role::Admin, |_, _| Endpoint::ResourceKinds),
     // A backup contains password hashes, so reading it requires role `admin`.
     Route { read_role: Role::Admin, ..route("backup", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Backup) },
+    route("backup/{id}/confirm", POST_METHODS, Role::Admin, |id, _| Endpoint::ConfirmBackup(id)),
 ];
 
 /// The routes that every kind of resource has. The kind's roles replace the default ones given here.
@@ -497,6 +499,7 @@ mod tests {
             (Method::GET, "device-keys/d", Role::Admin),
             (Method::GET, "backup", Role::Admin),
             (Method::POST, "backup", Role::Admin),
+            (Method::POST, "backup/b/confirm", Role::Admin),
         ] {
             assert_eq!(
                 Route::from_path(&format!("{PREFIX}{path}")).unwrap().0.required_role(&method),

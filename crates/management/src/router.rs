@@ -44,7 +44,10 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
     let wanted = route.required_role(&method)?;
     let worker = thread.worker()?;
     let received_at = tokio::time::Instant::now();
-    let caller = Caller::authorize(&worker.deps, request, &endpoint, wanted).await?;
+    let caller = match backup::token_caller(worker, request, &endpoint, &method) {
+        Some(caller) => caller?,
+        None => Caller::authorize(&worker.deps, request, &endpoint, wanted).await?,
+    };
     if method != Method::GET && !endpoint.supports_preconditions() {
         condition::reject_preconditions(request)?;
     }
@@ -132,6 +135,7 @@ impl Call<'_> {
             | Endpoint::AllDeviceKeys
             | Endpoint::PacketTrace
             | Endpoint::Subscribe => Err(Problem::NO_SUCH_PATH),
+            Endpoint::ConfirmBackup(id) => backup::confirm(call, request, &id).await,
             Endpoint::Nodes => Ok(members::nodes(call)),
             Endpoint::Partitions => Ok(members::partitions(call)),
             Endpoint::Quota => Ok(quota::quota(call)),

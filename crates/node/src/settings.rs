@@ -98,6 +98,7 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         client_id_bytes_max: client_limits(config).client_id_bytes_max,
         queue_qos_0: config.limits.queue_qos0,
         identities_reserve_client_ids: identities_reserve_client_ids(config),
+        backup_token: config.auth.backup_token.as_ref().map(|token| Arc::from(token.reveal())),
         admin_tls: certificates.filter(|_| config.listeners.admin_tls),
         cluster: config.cluster.name.clone(),
         streams_max: config.limits.event_streams as usize,

@@ -151,6 +151,8 @@ pub enum AuditAction {
     /// Compares the passwords or secrets of a manifest with the stored ones.
     CompareSecrets,
     RefreshLogins,
+    /// A caller has stored a backup. The state also keeps the time of the last one.
+    ConfirmBackup,
 }
 
 impl AuditAction {
@@ -164,6 +166,7 @@ impl AuditAction {
             AuditAction::Unsubscribe => "unsubscribe",
             AuditAction::DeleteRetained => "delete_retained",
             AuditAction::TakeBackup => "take_backup",
+            AuditAction::ConfirmBackup => "confirm_backup",
             AuditAction::SetLogLevel => "set_log_level",
             AuditAction::RetryDeadLetters => "retry_dead_letters",
             AuditAction::DeleteDeadLetters => "delete_dead_letters",
@@ -182,7 +185,8 @@ impl AuditAction {
         }
     }
 
-    fn format_version(self) -> u8 {
+    #[must_use]
+    pub fn format_version(self) -> u8 {
         use AuditAction as A;
         match self {
             A::KickClient | A::DeleteSession | A::Subscribe | A::Unsubscribe | A::DeleteRetained | A::SetLogLevel => 2,
@@ -200,6 +204,7 @@ impl AuditAction {
             | A::CompareSecrets
             | A::SkipRecord
             | A::ResyncSink
+            | A::ConfirmBackup
             | A::RetireDevices => 8,
         }
     }

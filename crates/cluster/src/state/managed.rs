@@ -1,8 +1,8 @@
 //! Applies changes from the management API, and records them in the audit log.
 
 use crate::{
-    AccessState, ApiToken, Authority, BLOCK_RULES_MAX, BlockRule, ClusterOutcome, ClusterRefusal, ClusterState,
-    DeviceCertificate, ManagedChange, ManagedRequest, Policy, ResourceChange, Role, TOKENS_MAX, User,
+    AccessState, ApiToken, AuditAction, Authority, BLOCK_RULES_MAX, BlockRule, ClusterOutcome, ClusterRefusal,
+    ClusterState, DeviceCertificate, ManagedChange, ManagedRequest, Policy, ResourceChange, Role, TOKENS_MAX, User,
     state::limit_reached,
 };
 use rollcall_types::NodeId;
@@ -114,6 +114,11 @@ impl ClusterState {
                 Ok(self.bump_access_revision())
             }
             ManagedChange::Leave { node } => self.leave(node),
+            ManagedChange::Note { deed: deed @ AuditAction::ConfirmBackup, .. } => {
+                self.ensure_format_adopted(deed.format_version())?;
+                self.last_backup_at = Some(self.real_now());
+                Ok(ClusterOutcome::Done)
+            }
             ManagedChange::Note { .. } => Ok(ClusterOutcome::Done),
             ManagedChange::Drain { node, drain: true } => self.drain(node),
             ManagedChange::Drain { node, drain: false } => match self.access.draining.remove(&node) {

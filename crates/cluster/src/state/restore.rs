@@ -121,7 +121,7 @@ impl ClusterState {
     /// and so are SCRAM keys, which the initial users receive after bootstrap.
     fn has_only_bootstrap_data(&self) -> bool {
         let AccessState { block_rules, tokens, audit, authorities, certificates, .. } = &self.access;
-        let harmless = ["set_scram_keys", "drain", "undrain", "leave", "take_backup"];
+        let harmless = ["set_scram_keys", "drain", "undrain", "leave", "take_backup", "confirm_backup"];
         block_rules.is_empty()
             && tokens.is_empty()
             && authorities.is_empty()

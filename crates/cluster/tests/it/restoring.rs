@@ -196,3 +196,17 @@ fn restore_step_encoding_is_stable() {
     let states = [("under way", waiting), ("completed", cluster.state.restore().cloned())];
     hold_in(3, "restore-state", &states);
 }
+
+#[test]
+fn a_confirmed_backup_survives_a_snapshot_and_leaves_the_cluster_empty() {
+    let mut cluster = Cluster::new();
+    let note = |deed| ManagedChange::Note { deed, object: String::new(), detail: String::new() };
+    assert_eq!(cluster.always(1, note(AuditAction::ConfirmBackup)), refused(ClusterRefusal::OlderMembers));
+    cluster.state = cluster.state.clone().with_sections(vec![rollcall_cluster::SnapshotSection::Format(8)]);
+    cluster.always(2, note(AuditAction::TakeBackup));
+    assert_eq!(cluster.state.last_backup_at(), None);
+    cluster.always(3, note(AuditAction::ConfirmBackup));
+    assert!(Cluster::new().state.with_sections(cluster.state.sections()).last_backup_at().is_some());
+    cluster.apply(begin(BACKUP, 1));
+    assert!(cluster.state.is_restoring());
+}

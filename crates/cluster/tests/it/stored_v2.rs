@@ -129,6 +129,9 @@ fn audit_note_encoding_is_stable() {
     let actions =
         [("test", AuditAction::TestConnection), ("skip", AuditAction::SkipRecord), ("resync", AuditAction::ResyncSink)];
     hold_in(8, "note-sinks", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
+    hold_in(8, "note-backup", &[managed(("confirm", note(AuditAction::ConfirmBackup, "07", "")))]);
+    let section = rollcall_cluster::SnapshotSection::LastBackup(rollcall_types::ClusterTime(1_700_000_000_000));
+    hold_in(8, "section-last-backup", &[("confirmed", section)]);
     hold_in(8, "note-fleets", &[managed(("retire", note(AuditAction::RetireDevices, "out", "")))]);
 }
 

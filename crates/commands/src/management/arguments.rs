@@ -195,6 +195,12 @@ pub struct BackupArguments {
     /// The file to write; `-` is standard output.
     #[arg(long, short, value_name = "FILE", default_value = "rollcall.backup")]
     pub(crate) output: PathBuf,
+    /// Add the backup to this directory, delete old ones, and reset the cluster's backup age. For scheduled backups.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["output", "force"])]
+    pub(crate) directory: Option<PathBuf>,
+    /// The number of this cluster's backups that stay in the directory. Default: 7.
+    #[arg(long, value_name = "N", requires = "directory", conflicts_with_all = ["output", "force"], value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) keep: Option<u16>,
     /// Overwrite the file if it exists.
     #[arg(long)]
     pub(crate) force: bool,

@@ -38,6 +38,12 @@ pub struct AuthConfig {
     /// Whether to reject a client id for which another user has a connection or a stored session.
     pub bind_account: bool,
     pub bind_client_id: BindClientId,
+    /// A bearer token that can only download and confirm backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_token: Option<Secret>,
+    /// A file that contains the token. Loading copies its content into `backup_token`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_token_file: Option<PathBuf>,
     /// Users that are created once, when the cluster is bootstrapped.
     pub bootstrap_users: Vec<BootstrapUser>,
     /// Policies that are created once, when the cluster is bootstrapped. The first match wins.
@@ -66,6 +72,8 @@ impl Default for AuthConfig {
             password_verifiers: true,
             bind_account: true,
             bind_client_id: BindClientId::Free,
+            backup_token: None,
+            backup_token_file: None,
             bootstrap_users: Vec::new(),
             bootstrap_policies: Vec::new(),
             admin_password: None,

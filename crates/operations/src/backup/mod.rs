@@ -1,5 +1,6 @@
 //! Creates and restores backups of the whole cluster.
 
+pub mod age;
 pub mod create;
 mod in_transit;
 mod integrations;

@@ -12,6 +12,7 @@ pub(crate) mod outage_messages;
 mod rebalance;
 pub(crate) mod resources;
 pub(crate) mod rolling;
+mod scheduled_backups;
 mod secret_rotation;
 pub(crate) mod sessions;
 pub(crate) mod traces;

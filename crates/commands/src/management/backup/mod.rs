@@ -1,5 +1,8 @@
 //! `rollcall backup` and `rollcall restore`. A backup is verified during the download, and again before it is uploaded.
 
+mod directory;
+mod scheduled;
+
 use super::{
     Api,
     arguments::{BackupArguments, RestoreArguments},
@@ -29,6 +32,9 @@ const STDOUT: &str = "-";
 /// Downloads a backup to a file or to standard output.
 pub fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
+    if let Some(directory) = &arguments.directory {
+        return scheduled::run(&api, directory, arguments);
+    }
     let failed =
         |failure: Failure| Failure::from_messages([failure.messages(), &["no backup was made".to_owned()]].concat());
     let source =
