@@ -110,7 +110,13 @@ pub use inbox_tasks::shared_lag::SharedLag;
 pub use instance_limits::InstanceLimits;
 pub use metrics::describe_metrics;
 pub use overload::{MemoryProbe, OverloadControl};
-pub use publish::{Publisher, export::SourceIdentity, point_to_point::PointToPoint, slow_subscribers::SlowSubscribers};
+pub use publish::{
+    Publisher,
+    export::SourceIdentity,
+    point_to_point::PointToPoint,
+    republish::{AdmittedMessage, Republisher},
+    slow_subscribers::SlowSubscribers,
+};
 pub use reconcile::{ReconcileReport, Reconciler};
 pub use retained::Retained;
 pub use rollcall_resources::integration::TraceEvent;

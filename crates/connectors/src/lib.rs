@@ -18,16 +18,17 @@ pub use context::Context;
 
 use rollcall_resources::integration::{Sink, SinkTarget, Source, SourceTarget};
 
-/// Creates the connector for a target. It connects when it is first used.
+/// Creates the connector for a target. It connects when it is first used. Returns `None` if the target is this cluster.
 #[must_use]
-pub fn sink(target: &SinkTarget, context: Context) -> Box<dyn Sink> {
-    match target {
+pub fn sink(target: &SinkTarget, context: Context) -> Option<Box<dyn Sink>> {
+    Some(match target {
         SinkTarget::Http(settings) => http::sink(settings, context),
         SinkTarget::Kafka(settings) => kafka::sink(settings, context),
         SinkTarget::Mqtt(settings) => mqtt::sink(settings, context),
         SinkTarget::Postgres(settings) => postgres::sink(settings, context),
         SinkTarget::RocketMq(settings) => rocketmq::sink(settings, context),
-    }
+        SinkTarget::Republish(_) => return None,
+    })
 }
 
 /// Creates the consumer for a source. It connects when it is first used.

@@ -24,6 +24,7 @@ mod leader;
 mod maintenance;
 mod metrics;
 mod placement;
+mod republish;
 mod resync;
 mod retried_records;
 mod retried_retained;

@@ -27,8 +27,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Returns the group that stores all records of a sink with these settings.
 pub(crate) fn pinned_group(node: &Integration, name: &str, sink: &CompiledSink) -> Option<InboxGroup> {
-    let SinkTarget::Mqtt(mqtt) = &sink.target else { return None };
-    Some(node.replication.inboxes().group_of(&mqtt.pinned_to(name)?))
+    Some(node.replication.inboxes().group_of(&sink.pinned_to(name)?))
 }
 
 /// Prefers the local replica, so that a group without a leader delays no sink.
@@ -96,7 +95,9 @@ async fn revision_of(node: &Integration, name: &str, sink: &Arc<CompiledSink>) -
 /// move. The task with the new settings sends them.
 pub(crate) async fn stop_if_changed(node: &Integration, name: &str, sink: &Arc<CompiledSink>, group: InboxGroup) {
     // A move can give this group new publishers, whose nodes may apply it before this one does.
-    if matches!(sink.target, SinkTarget::Mqtt(_)) && pinned_group(node, name, sink) != Some(group) {
+    if matches!(sink.target, SinkTarget::Mqtt(_) | SinkTarget::Republish(_))
+        && pinned_group(node, name, sink) != Some(group)
+    {
         let _ = timeout(PROPAGATION_DELAY, node.catch_up.include_committed()).await;
     }
     while node.sinks.load().get(name) != Some(sink) {

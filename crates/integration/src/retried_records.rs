@@ -1,10 +1,12 @@
-//! Prepares records for a retry, so that none replaces a newer retained message at another broker.
+//! Prepares records for a retry, so that none replaces a newer retained message.
 
 use crate::{Integration, leader::GroupLeader, retried_retained::is_current};
 use futures_util::future::try_join_all;
-use rollcall_contracts::{RetainedPosition, RetainedStore as _};
+use rollcall_contracts::{RetainedPosition, RetainedStore as _, TopicSelection};
 use rollcall_inbox::{PinnedChange, Spool, SpoolChange, SpoolId};
-use rollcall_resources::integration::{DeadLetter, IntegrationError, SinkTarget, decode_deliverable, encode_record};
+use rollcall_resources::integration::{
+    CompiledSink, DeadLetter, IntegrationError, OUTDATED_PROPERTY, SinkTarget, decode_deliverable, encode_record,
+};
 use rollcall_types::EncodedRecord;
 use std::{io, sync::Arc};
 
@@ -21,7 +23,37 @@ pub(crate) async fn of_letters(
     if retains(node, sink) {
         check_all(node, sink, records.iter_mut().collect()).await?;
     }
+    let settings = node.sinks.load().get(sink).filter(|one| one.is_republish()).cloned();
+    if let Some(settings) = settings {
+        for chunk in records.chunks_mut(CONCURRENT_READS_MAX) {
+            let mut checks = Vec::new();
+            for record in chunk {
+                checks.push(mark_outdated(node, &settings, record));
+            }
+            try_join_all(checks).await?;
+        }
+    }
     Ok(records.into_iter().map(Arc::new).collect())
+}
+
+/// Marks the record of a republish sink if its new topic has retained a message since.
+async fn mark_outdated(
+    node: &Integration,
+    sink: &CompiledSink,
+    encoded: &mut EncodedRecord,
+) -> Result<(), IntegrationError> {
+    let Ok(mut record) = decode_deliverable(encoded) else { return Ok(()) };
+    let topic = match sink.render(record.clone()) {
+        Ok((topic, _, rendered)) if rendered.message.retain => topic,
+        _ => return Ok(()),
+    };
+    let listing = node.replication.retained().list(TopicSelection { filter: &topic, prefix: "" }, None, 1).await;
+    let origin = listing.map_err(|_| IntegrationError::Unavailable)?.messages.pop().and_then(|one| one.origin);
+    if origin.is_some_and(|origin| origin.at_ms >= record.id.unix_ms()) {
+        Arc::make_mut(&mut record.message).properties.user.insert(0, (OUTDATED_PROPERTY.to_owned(), String::new()));
+        *encoded = encode_record(&record);
+    }
+    Ok(())
 }
 
 fn retains(node: &Integration, sink: &str) -> bool {

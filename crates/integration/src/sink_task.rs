@@ -33,7 +33,8 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     };
     let connector = || match &client {
         Some((target, client)) => mqtt::sink_with_client(target, client.clone()),
-        None => rollcall_connectors::sink(&settings.target, context.clone()),
+        None => rollcall_connectors::sink(&settings.target, context.clone())
+            .unwrap_or_else(|| crate::republish::sink(&leader, &name, &settings)),
     };
     let connectors = match &settings.target {
         SinkTarget::Http(http) if http.concurrency > 1 => {

@@ -36,7 +36,8 @@ pub(crate) fn source_hash(client_id: &ClientId) -> u64 {
 }
 
 pub(crate) fn is_from_source(part: &NodeDelivery) -> bool {
-    part.publisher.as_ref().is_some_and(|id| id.as_str().starts_with("$source/") && part.client_hash == source_hash(id))
+    let paces_itself = |id: &str| id.starts_with("$source/") || id.starts_with("$sink/");
+    part.publisher.as_ref().is_some_and(|id| paces_itself(id.as_str()) && part.client_hash == source_hash(id))
 }
 
 /// Returns how long to delay a publisher's acknowledgement. `pressure` is the fill level of the subscriber's queue,

@@ -1,6 +1,7 @@
 //! Applies the rules and the history settings to messages, wills and events, and writes the resulting records to the
 //! spools of the client's inbox group.
 
+pub(crate) mod chains;
 mod lookalikes;
 mod near_limit;
 mod oversized;
@@ -138,6 +139,33 @@ impl Exporter {
     /// `None` if the message must be rejected because a spool is full.
     #[must_use]
     pub fn plan(&self, record: &Record, source: Option<&str>, if_full: IfFull) -> Option<PlannedExports> {
+        self.plan_after(None, record, source, if_full)
+    }
+
+    /// Like [`Self::plan`], for the message of a republish sink. It still counts as coming from its source.
+    pub(crate) fn plan_republished(
+        &self,
+        hop: &chains::Hop,
+        record: &Record,
+        if_full: IfFull,
+    ) -> Option<PlannedExports> {
+        let name = record
+            .client_id
+            .as_str()
+            .strip_prefix("$source/")
+            .filter(|_| record.address.is_empty() && record.username.is_empty());
+        let sources = self.sources.load();
+        let endpoint = name.and_then(|name| sources.get(name)).map(|source| source.endpoint());
+        self.plan_after(Some(hop), record, endpoint.as_deref(), if_full)
+    }
+
+    fn plan_after(
+        &self,
+        hop: Option<&chains::Hop>,
+        record: &Record,
+        source: Option<&str>,
+        if_full: IfFull,
+    ) -> Option<PlannedExports> {
         let Some(log) = &self.log else { return Some(PlannedExports { group: InboxGroup(0), exports: Vec::new() }) };
         // New sinks take effect before new rules, so this order finds every sink of these rules.
         let (rules, mut results) = (self.rules.load(), Vec::new());
@@ -170,12 +198,13 @@ impl Exporter {
                     let id = SpoolId::Sink(name.clone());
                     if export.spools.contains(&id)
                         || export.dropped.contains(&id)
-                        || self.would_loop(record, source, name, sink)
+                        || self.would_loop(record, source, name, sink, hop.is_some())
                     {
                         continue;
                     }
                     match self.is_full_for(name, sink, transformed.as_ref().unwrap_or(record), if_full) {
                         false => export.spools.push(id),
+                        true if hop.is_some_and(|hop| self.may_overfill(hop, name, sink)) => export.spools.push(id),
                         true if if_full == IfFull::Reject && sink.when_full == WhenFull::Reject => return None,
                         true => export.dropped.push(id),
                     }
@@ -205,17 +234,38 @@ impl Exporter {
             .for_each(|export| export.record = empty.record.clone());
         exports.reserve_exact(1);
         exports.push(unchanged);
+        chains::count_copies(&mut exports, record, hop.map_or(1, |hop| hop.copies), &sinks);
         oversized::replace(&mut exports, record, oversized::RECORD_BYTES_MAX);
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
         Some(PlannedExports { group, exports })
     }
 
-    fn would_loop(&self, record: &Record, source: Option<&str>, name: &str, sink: &CompiledSink) -> bool {
+    fn would_loop(
+        &self,
+        record: &Record,
+        source: Option<&str>,
+        name: &str,
+        sink: &CompiledSink,
+        is_republished: bool,
+    ) -> bool {
         let is_this_sink = |via: &str| via.split_once('/') == Some((&self.config.cluster_id, name));
         let is_marked =
             record.message.properties.user.iter().any(|(name, value)| name == VIA_PROPERTY && is_this_sink(value));
         (matches!(sink.target, SinkTarget::Mqtt(_)) && source == Some(&sink.endpoint))
-            || (is_marked && (source.is_some() || sink.trusts_via_from(&record.username)))
+            || (is_marked
+                && (source.is_some()
+                    || (is_republished && sink.is_republish())
+                    || sink.trusts_via_from(&record.username)))
+    }
+
+    fn may_overfill(&self, hop: &chains::Hop, name: &str, sink: &CompiledSink) -> bool {
+        let fill = |name: &str, sink: &CompiledSink| {
+            let limit = self.spool_limit(name, sink);
+            chains::Fill { used: self.usage.lock().of_sink(name), limit }
+        };
+        let sinks = self.sinks.load();
+        sink.is_republish()
+            && sinks.get(&*hop.sink).is_some_and(|sender| fill(&hop.sink, sender).may_overfill(fill(name, sink)))
     }
 
     /// Returns true if this node considers the sink's spool full.

@@ -4,7 +4,6 @@ use super::{Exporter, PlannedExports};
 use futures_util::future::join_all;
 use rollcall_contracts::PendingOutcome;
 use rollcall_inbox::{Export, Outcome, SpoolId};
-use rollcall_resources::integration::SinkTarget;
 use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation};
 use std::{collections::BTreeSet, iter::once, sync::Arc};
 
@@ -13,9 +12,8 @@ impl Exporter {
     #[must_use]
     pub fn pinned_group(&self, spool: &SpoolId) -> Option<InboxGroup> {
         let SpoolId::Sink(name) = spool else { return None };
-        let sinks = self.sinks.load();
-        let SinkTarget::Mqtt(settings) = &sinks.get(name)?.target else { return None };
-        Some(self.log.as_ref()?.group_of(&settings.pinned_to(name)?))
+        let owner = self.sinks.load().get(name)?.pinned_to(name)?;
+        Some(self.log.as_ref()?.group_of(&owner))
     }
 
     /// Returns the groups that may have receipts of a client in the group `own`.

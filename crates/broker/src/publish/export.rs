@@ -17,7 +17,7 @@ use rollcall_types::{ClientId, Incarnation, Message, MessageId, QoS, Record, Ret
 use std::sync::Arc;
 
 /// Rules run on another thread if the message's size times their cost exceeds this.
-const INLINE_RULE_BYTES_MAX: usize = 32 * 1_024;
+pub(super) const INLINE_RULE_BYTES_MAX: usize = 32 * 1_024;
 
 /// The identity under which a source publishes.
 pub struct SourceIdentity {
@@ -56,7 +56,8 @@ impl Publisher {
             return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
         }
         self.metrics.record_received(message);
-        let origin = SourceOrigin { incarnation, client_id: from.client_id.clone(), retained_version };
+        let origin =
+            SourceOrigin { incarnation, client_id: from.client_id.clone(), retained_version, has_retained: false };
         let sender = Sender { account: &from.account, address: None, id: None, source: Some(&from.endpoint) };
         self.enrich(&origin, &sender, message, true)
     }
@@ -91,7 +92,7 @@ impl Publisher {
         })))
     }
 
-    fn continue_with<O: Origin>(
+    pub(super) fn continue_with<O: Origin>(
         self: &Arc<Self>,
         from: &O,
         planned: Option<PlannedExports>,

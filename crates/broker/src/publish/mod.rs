@@ -18,6 +18,7 @@ pub(crate) mod inbox_writer;
 pub(crate) mod origin;
 pub(crate) mod point_to_point;
 pub(crate) mod rate_wait;
+pub(crate) mod republish;
 mod route;
 pub(crate) mod slow_subscribers;
 mod unmatched;
@@ -272,13 +273,14 @@ impl Publisher {
         message: &Arc<Message>,
         acknowledged: bool,
     ) -> PublishProgress {
-        if target_client(&message.topic).is_some() || (message.retain && acknowledged) {
+        let must_retain = message.retain && !from.has_retained();
+        if target_client(&message.topic).is_some() || (must_retain && acknowledged) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 this.commit_then_route(&from, &message).await
             })));
         }
-        if message.retain {
+        if must_retain {
             self.retained.store_in_background(message, from.client_id());
         }
         self.route(from, message)
@@ -312,6 +314,7 @@ impl Publisher {
             },
         };
         if message.retain
+            && !from.has_retained()
             && delayed.is_none()
             && let Err(verdict) = self.retained.store_message(message, from.client_id()).await
         {

@@ -37,6 +37,11 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Returns true if the publisher has already stored its retained message.
+    fn has_retained(&self) -> bool {
+        false
+    }
+
     /// Returns the hash of the client id, for shared subscriptions that choose a member by publisher.
     fn client_hash(&self) -> u64 {
         if self.is_source() { source_hash(self.client_id()) } else { hash_of_client(self.client_id().as_str()) }
@@ -106,12 +111,13 @@ impl Origin for ConnectionlessOrigin {
     }
 }
 
-/// A source, which publishes the records of an external system.
+/// A source or a republish sink. Both pace themselves, and repeat what has failed.
 #[derive(Clone)]
 pub(crate) struct SourceOrigin {
     pub(crate) incarnation: Incarnation,
     pub(crate) client_id: ClientId,
     pub(crate) retained_version: Option<RetainedVersion>,
+    pub(crate) has_retained: bool,
 }
 
 impl Origin for SourceOrigin {
@@ -133,6 +139,10 @@ impl Origin for SourceOrigin {
 
     fn retained_version(&self) -> Option<RetainedVersion> {
         self.retained_version
+    }
+
+    fn has_retained(&self) -> bool {
+        self.has_retained
     }
 }
 
@@ -163,6 +173,10 @@ impl<O: Origin> Origin for Exporting<O> {
 
     fn retained_version(&self) -> Option<RetainedVersion> {
         self.0.retained_version()
+    }
+
+    fn has_retained(&self) -> bool {
+        self.0.has_retained()
     }
 
     fn packet_id_to_record(&self) -> Option<NonZeroU16> {

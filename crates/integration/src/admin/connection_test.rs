@@ -31,7 +31,10 @@ pub(super) async fn run(node: &Integration, name: &str, settings: ConnectorSetti
         let result = match &settings {
             ConnectorSettings::Sink(sink) => match &sink.target {
                 SinkTarget::Postgres(target) => rollcall_connectors::postgres::test(target, context.clone()).await,
-                target => rollcall_connectors::sink(target, context.clone()).check().await,
+                target => match rollcall_connectors::sink(target, context.clone()) {
+                    Some(mut connector) => connector.check().await,
+                    None => Ok(()),
+                },
             },
             ConnectorSettings::Source(source) => {
                 rollcall_connectors::source(&source.target, context.clone()).check().await

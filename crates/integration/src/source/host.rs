@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// After this wait for quota, the loop gets control back to update the status.
-const QUOTA_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const QUOTA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A publish that no later one can overtake.
 pub enum Dispatched {
@@ -95,6 +95,12 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
         super::consume(retry_host, open, Clock::system(), name.clone(), settings.clone(), limits).await;
     };
     tokio::join!(consume, retry);
+}
+
+/// Returns the host through which a republish sink finds slow subscribers and reports them.
+pub(crate) fn host_for_sink(leader: &GroupLeader, name: &Arc<str>) -> Option<Box<dyn SourceHost>> {
+    let identity = SourceIdentity::new(client_id_of(name)?, Account::new("", Role::Client), "".into());
+    Some(Box::new(LeaderHost { leader: leader.clone(), id: SpoolId::Sink(name.clone()), name: name.clone(), identity }))
 }
 
 struct LeaderHost {

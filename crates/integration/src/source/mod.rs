@@ -8,7 +8,7 @@ mod waits;
 mod window;
 
 pub use host::{Dispatched, SourceHost};
-pub(crate) use host::{group_of, run};
+pub(crate) use host::{QUOTA_TIMEOUT, group_of, host_for_sink, run};
 
 use crate::{
     Clock,
@@ -26,13 +26,13 @@ use rollcall_types::{Message, RetainedVersion};
 use status::{REPORT_INTERVAL, Status, report_if_stalled};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-use waits::Waits;
-use window::Window;
+pub(crate) use waits::Waits;
+pub(crate) use window::Window;
 
 /// Replaces a connection that hangs. The connectors' own timeouts are shorter.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 const NO_RESPONSE: &str = "the other system does not respond";
-const CLUSTER_UNAVAILABLE: &str = "cannot publish: the cluster is unavailable";
+pub(crate) const CLUSTER_UNAVAILABLE: &str = "cannot publish: the cluster is unavailable";
 
 struct Consumer {
     host: Arc<dyn SourceHost>,
@@ -95,13 +95,13 @@ async fn call<T>(
 }
 
 /// What an outcome means for a record.
-enum Verdict {
+pub(crate) enum Verdict {
     Published,
     Drop(&'static str),
     Retry(&'static str),
 }
 
-fn verdict(outcome: PublishOutcome) -> Verdict {
+pub(crate) fn verdict(outcome: PublishOutcome) -> Verdict {
     match outcome {
         PublishOutcome::Accepted { .. } => Verdict::Published,
         PublishOutcome::NoReceiver => Verdict::Drop("the addressed client is offline"),

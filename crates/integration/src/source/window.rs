@@ -19,7 +19,7 @@ const POLL_DELAY_DIVISOR: u32 = 4;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const SMALL_WINDOW_DIVISOR: usize = 32;
 
-pub(super) struct Window {
+pub(crate) struct Window {
     /// The full size and what is left of it, in messages and in bytes.
     size: (usize, usize),
     left: (usize, usize),
@@ -32,18 +32,18 @@ pub(super) struct Window {
 
 impl Window {
     /// The `filters` cover the topics to which the source can publish.
-    pub(super) fn new(limits: &SourceLimits, filters: Vec<String>) -> Self {
+    pub(crate) fn new(limits: &SourceLimits, filters: Vec<String>) -> Self {
         let part = |queue: usize, max| (queue / QUEUE_DIVISOR).clamp(1, max);
         let size = (part(limits.queue_messages, MESSAGES_MAX), part(limits.queue_bytes, BYTES_MAX));
         // A previous leader may have filled the queues, so the first window is one message.
         Window { size, left: (1, 1), topics: BTreeSet::new(), congested: BTreeSet::new(), pace: Pace::new(filters) }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.left.0 > 0 && self.left.1 > 0
     }
 
-    pub(super) fn add(&mut self, message: &Message) {
+    pub(crate) fn add(&mut self, message: &Message) {
         self.pace.record_topic(&message.topic);
         self.left = (self.left.0.saturating_sub(1), self.left.1.saturating_sub(counted_bytes(message) as usize));
         if message.qos > QoS::AtMostOnce && !self.topics.contains(&message.topic) {
@@ -52,7 +52,7 @@ impl Window {
     }
 
     /// Waits only if the first of the `next` messages is for a congested subscriber that sets the pace.
-    pub(super) async fn wait_until_open(&mut self, host: &dyn SourceHost, next: &[Arc<Message>], waits: &mut Waits) {
+    pub(crate) async fn wait_until_open(&mut self, host: &dyn SourceHost, next: &[Arc<Message>], waits: &mut Waits) {
         if self.is_open() {
             return;
         }

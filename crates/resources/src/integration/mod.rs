@@ -7,6 +7,7 @@ pub(crate) mod kinds;
 mod record;
 mod record_fields;
 mod redaction;
+mod republish;
 mod request_template;
 mod rule;
 mod sample;
@@ -29,6 +30,7 @@ pub use connector::{
 pub use credentials::{Secret, TlsSettings};
 pub use record::{DeadLetter, decode_deliverable, decode_record, encode_record, encode_undeliverable, is_rule_output};
 pub use record_fields::RecordFields;
+pub use republish::{COPIES_PROPERTY, OUTDATED_PROPERTY};
 pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;
 pub use rollcall_rule_sql::RuleError;

@@ -1,12 +1,12 @@
 //! The settings that all types of sinks share.
 
 use super::{
-    HttpSinkSettings, KafkaSinkSettings, MqttSinkSettings, PostgresSinkSettings, RecordFields, RequestParts,
-    RocketMqSinkSettings, TargetSettings, decode_target, kafka_topic_problem, request_template::RequestTemplate,
-    rocketmq_topic_problem, template::RecordTemplate,
+    HttpSinkSettings, KafkaSinkSettings, MqttSinkSettings, PostgresSinkSettings, RecordFields, RepublishSettings,
+    RequestParts, RocketMqSinkSettings, TargetSettings, decode_target, kafka_topic_problem, republish::MessageTemplate,
+    request_template::RequestTemplate, rocketmq_topic_problem, template::RecordTemplate,
 };
 use crate::{InvalidResource, resource::derived_schema};
-use rollcall_types::{Message, Record, check_topic_name};
+use rollcall_types::{ClientId, Message, Record, check_topic_name};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -25,6 +25,7 @@ enum SinkType {
     Kafka,
     Mqtt,
     Postgres,
+    Republish,
     Rocketmq,
 }
 
@@ -44,6 +45,7 @@ pub enum SinkTarget {
     Kafka(KafkaSinkSettings),
     Mqtt(MqttSinkSettings),
     Postgres(PostgresSinkSettings),
+    Republish(RepublishSettings),
     RocketMq(RocketMqSinkSettings),
 }
 
@@ -57,7 +59,7 @@ pub struct SinkSettings {
     #[serde(default = "super::enabled_by_default")]
     #[schema(default = super::enabled_by_default)]
     enabled: bool,
-    /// A template for the topic in the target. Kafka and RocketMQ need one.
+    /// A template for the topic in the target. Kafka, RocketMQ and republish need one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topic: Option<String>,
     /// A template. Records with the same key stay in order.
@@ -132,6 +134,7 @@ pub struct CompiledSink {
     key: RecordTemplate,
     value: Option<RecordTemplate>,
     request: Option<RequestTemplate>,
+    message: Option<MessageTemplate>,
 }
 
 impl SinkSettings {
@@ -147,6 +150,7 @@ impl SinkSettings {
             SinkType::Kafka => decode(&self.target, SinkTarget::Kafka),
             SinkType::Mqtt => decode(&self.target, SinkTarget::Mqtt),
             SinkType::Postgres => decode(&self.target, SinkTarget::Postgres),
+            SinkType::Republish => decode(&self.target, SinkTarget::Republish),
             SinkType::Rocketmq => decode(&self.target, SinkTarget::RocketMq),
         }
     }
@@ -184,7 +188,17 @@ impl SinkSettings {
         if let SinkTarget::Postgres(postgres) = &mut target {
             postgres.has_json_template = value.as_ref().is_some_and(RecordTemplate::is_json);
         }
+        let message = match (&target, &topic) {
+            (SinkTarget::Republish(_), _) if self.key != KEY_DEFAULT => {
+                return Err(InvalidResource::new("key", "a republish sink has no key; it keeps the order per topic"));
+            }
+            (SinkTarget::Republish(own), Some(topic)) => {
+                Some(MessageTemplate::parse(own, topic.clone(), value.clone())?)
+            }
+            _ => None,
+        };
         Ok(CompiledSink {
+            message,
             request: request.filter(|template| template.variables().next().is_some()),
             target,
             endpoint,
@@ -203,7 +217,7 @@ impl SinkSettings {
         match self.kind {
             SinkType::Http | SinkType::Postgres => None,
             SinkType::Kafka => kafka_topic_problem(topic).map(str::to_owned),
-            SinkType::Mqtt => check_topic_name(topic).err().map(|error| error.to_string()),
+            SinkType::Mqtt | SinkType::Republish => check_topic_name(topic).err().map(|error| error.to_string()),
             SinkType::Rocketmq => rocketmq_topic_problem(topic).map(str::to_owned),
         }
     }
@@ -214,6 +228,7 @@ impl SinkSettings {
             SinkType::Kafka => derived_schema::<KafkaSinkSettings>(),
             SinkType::Mqtt => derived_schema::<MqttSinkSettings>(),
             SinkType::Postgres => derived_schema::<PostgresSinkSettings>(),
+            SinkType::Republish => derived_schema::<RepublishSettings>(),
             SinkType::Rocketmq => derived_schema::<RocketMqSinkSettings>(),
         })
     }
@@ -226,11 +241,34 @@ impl CompiledSink {
         self.via_users.as_ref().is_none_or(|users| users.iter().any(|user| user == "*" || user == username))
     }
 
+    /// Returns the client id whose inbox group stores all records, or `None` if they stay in their publishers' groups.
+    #[must_use]
+    pub fn pinned_to(&self, name: &str) -> Option<ClientId> {
+        match &self.target {
+            SinkTarget::Mqtt(mqtt) => mqtt.pinned_to(name),
+            SinkTarget::Republish(own) if own.ordered => ClientId::new(&format!("$sink/{name}")).ok(),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn is_republish(&self) -> bool {
+        self.message.is_some()
+    }
+
+    /// Returns a filter that covers the topics of a republish sink.
+    #[must_use]
+    pub fn published_filter(&self) -> Option<String> {
+        self.message.as_ref().map(MessageTemplate::filter)
+    }
+
     /// Returns each template with the name of its field.
     pub(super) fn templates(&self) -> impl Iterator<Item = (&'static str, &RecordTemplate)> {
         let common = [("topic", self.topic.as_ref()), ("key", Some(&self.key)), ("value", self.value.as_ref())];
         let common = common.into_iter().filter_map(|(field, template)| Some((field, template?)));
-        common.chain(self.request.iter().flat_map(RequestTemplate::variables))
+        common
+            .chain(self.request.iter().flat_map(RequestTemplate::variables))
+            .chain(self.message.iter().flat_map(MessageTemplate::templates))
     }
 
     /// Returns the other local topics that an MQTT sink maps to the same remote topic, or `None` if that can be any.
@@ -269,6 +307,10 @@ impl CompiledSink {
     /// Returns a record's topic and key, and the record with its value as the payload. Fails with the reason if a
     /// variable of the topic has no value.
     pub fn render(&self, record: Record) -> Result<(String, String, Record), String> {
+        if let Some(template) = &self.message {
+            let message = Arc::new(template.render(&record)?);
+            return Ok((message.topic.clone(), String::new(), Record { message, ..record }));
+        }
         let fields = RecordFields::new(&record);
         let text = |bytes: Vec<u8>| {
             String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())

@@ -50,6 +50,11 @@ impl RecordTemplate {
         if !self.is_json() {
             return self.render(fields).0;
         }
+        self.render_json(|path, _| fields.json(path))
+    }
+
+    /// `value` gets a variable's path, and whether the variable is within a string.
+    pub(super) fn render_json(&self, value: impl Fn(&[Segment], bool) -> Json) -> Vec<u8> {
         let (mut json, mut is_in_string, mut is_escaped) = (String::new(), false, false);
         for part in self.0.parts() {
             match part {
@@ -61,17 +66,34 @@ impl RecordTemplate {
                     json += text;
                 }
                 TemplatePart::Variable(Variable { path, .. }) if is_in_string => {
-                    let quoted = match fields.json(path) {
+                    let quoted = match value(path, true) {
                         Json::Null => continue,
                         text @ Json::String(_) => text.to_string(),
                         other => Json::String(other.to_string()).to_string(),
                     };
                     json += &quoted[1..quoted.len() - 1];
                 }
-                TemplatePart::Variable(Variable { path, .. }) => json += &fields.json(path).to_string(),
+                TemplatePart::Variable(Variable { path, .. }) => json += &value(path, false).to_string(),
             }
         }
         json.into_bytes()
+    }
+
+    /// Fails with the name of the first variable without a value.
+    pub(super) fn try_render(&self, value: impl Fn(&[Segment]) -> Option<Vec<u8>>) -> Result<Vec<u8>, &str> {
+        let mut bytes = Vec::new();
+        for part in self.0.parts() {
+            match part {
+                TemplatePart::Text(text) => bytes.extend_from_slice(text.as_bytes()),
+                TemplatePart::Variable(Variable { name, path }) => bytes.extend(value(path).ok_or(&**name)?),
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Returns the text with `text` in place of each variable.
+    pub(super) fn with_variables_as(&self, text: &str) -> String {
+        self.0.render(|_| Some(text)).unwrap_or_default()
     }
 
     pub(super) fn is_json(&self) -> bool {
@@ -94,7 +116,7 @@ impl RecordTemplate {
 
     /// Returns the text with a valid name in place of each variable.
     pub(super) fn sample(&self) -> String {
-        self.0.render(|_| Some("x")).unwrap_or_default()
+        self.with_variables_as("x")
     }
 }
 

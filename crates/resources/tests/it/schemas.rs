@@ -11,6 +11,7 @@ fn body_of_type(path: &str, name: &str) -> Value {
         ("sinks", "kafka") => json!({"bootstrap_servers": servers, "topic": "a"}),
         ("sinks", "mqtt") => json!({"url": "mqtt://127.0.0.1", "prefixes": prefixes}),
         ("sinks", "postgres") => json!({"url": "postgres://a@127.0.0.1", "table": "a"}),
+        ("sinks", "republish") => json!({"topic": "a"}),
         ("sinks", "rocketmq") => json!({"endpoint": "127.0.0.1:1", "topic": "a"}),
         ("sources", "kafka") => json!({"bootstrap_servers": servers, "topics": ["a"]}),
         ("sources", "mqtt") => {

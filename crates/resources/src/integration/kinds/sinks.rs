@@ -16,6 +16,7 @@ const QUEUE_FIELDS_FORMAT: u8 = 8;
 
 const VIA_USERS_FORMAT: u8 = 8;
 const POSTGRES_FORMAT: u8 = 8;
+const REPUBLISH_FORMAT: u8 = 8;
 
 /// A script that does not know the field must not widen the trust.
 fn complete_via_users(body: &mut Map<String, Value>, write: &ResourceWrite<'_>) {
@@ -33,7 +34,7 @@ impl ResourceKind for SinkKind {
     const PATH: &'static str = "sinks";
     const SINGULAR: &'static str = "sink";
     const DESCRIPTION: &'static str =
-        "Delivers the records that rules select to PostgreSQL, Kafka, RocketMQ, HTTP or another MQTT broker.";
+        "Delivers the records that rules select to PostgreSQL, Kafka, RocketMQ, HTTP, another broker or a topic.";
     const COUNT_MAX: u32 = 50;
     const BODY_BYTES_MAX: usize = 64 << 10;
     const SECRET_FIELDS: &'static [&'static str] = &["password", "secret_key", "token", "headers", "tls.key"];
@@ -70,6 +71,7 @@ impl ResourceKind for SinkKind {
             Ok(SinkTarget::Kafka(kafka)) if kafka.key_partitions.is_some() || kafka.tombstones => QUEUE_FIELDS_FORMAT,
             Ok(SinkTarget::RocketMq(rocketmq)) if rocketmq.batch_requests => QUEUE_FIELDS_FORMAT,
             Ok(SinkTarget::Postgres(_)) => POSTGRES_FORMAT,
+            Ok(SinkTarget::Republish(_)) => REPUBLISH_FORMAT,
             _ if sink.via_users.is_some() => VIA_USERS_FORMAT,
             _ => RESOURCES_FORMAT,
         }

@@ -7,6 +7,7 @@ mod mqtt;
 mod postgres;
 mod postgres_names;
 mod prefixes;
+mod republish;
 mod rocketmq;
 mod url;
 
@@ -17,6 +18,7 @@ pub use mqtt::*;
 pub use postgres::{PostgresColumn, PostgresSinkSettings};
 pub use postgres_names::{FieldPath, TableName};
 pub use prefixes::PrefixMappings;
+pub use republish::*;
 pub use rocketmq::*;
 pub use url::TargetUrl;
 

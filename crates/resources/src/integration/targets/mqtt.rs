@@ -19,7 +19,7 @@ const FALLBACK_URLS_MAX: usize = 4;
 const FILTERS_MAX: usize = 100;
 const PACKET_LIMIT_MIN: u32 = 128;
 const KEEP_ALIVE_S_MIN: u16 = 5;
-const RESERVED_ROOTS: [&str; 5] = ["$events", "$rollcall-alerts", "$SYS", "$share", "$queue"];
+pub(crate) const RESERVED_ROOTS: [&str; 5] = ["$events", "$rollcall-alerts", "$SYS", "$share", "$queue"];
 /// The first format whose releases know the fields for bridges.
 pub(crate) const BRIDGE_FORMAT: u8 = 8;
 

@@ -45,6 +45,7 @@ pub(crate) fn of_sink(name: &str, settings: &SinkSettings, stored: &ResourceSnap
         SinkTarget::Kafka(target) => target.warnings(),
         SinkTarget::Mqtt(target) => target.warnings(),
         SinkTarget::Postgres(target) => target.warnings(),
+        SinkTarget::Republish(target) => target.warnings(),
         SinkTarget::RocketMq(target) => target.warnings(),
     };
     warnings.extend(literal_placeholders(&json!(settings)));

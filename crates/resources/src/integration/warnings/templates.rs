@@ -85,7 +85,7 @@ pub(super) fn check_topic(rule: &CompiledRule, sink_name: &str, sink: &CompiledS
         let sample = if filter == "#" { "x/y".to_owned() } else { filter.replace(['+', '#'], "x") };
         let (topic, ..) = sink.render(sample_record(&sample)?).ok()?;
         let problem = match &sink.target {
-            SinkTarget::Http(_) | SinkTarget::Postgres(_) => None,
+            SinkTarget::Http(_) | SinkTarget::Postgres(_) | SinkTarget::Republish(_) => None,
             SinkTarget::Kafka(_) => kafka_topic_problem(&topic),
             SinkTarget::Mqtt(mqtt) => {
                 is_event_topic(&mqtt.prefixes.apply(&topic)).then_some("many brokers reserve it; add a prefix")

@@ -1,0 +1,192 @@
+//! The sink that publishes its records in this cluster, at the pace of a source.
+
+use crate::{
+    SourceLimits,
+    leader::GroupLeader,
+    source::{CLUSTER_UNAVAILABLE, QUOTA_TIMEOUT, Verdict, Waits, Window, host_for_sink, verdict},
+    unix_ms,
+};
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use rollcall_broker::{AdmittedMessage, PublishProgress, Republisher};
+use rollcall_contracts::InboxLog as _;
+use rollcall_resources::integration::{
+    BatchOutcome, CompiledSink, ConnectorError, RecordOutcome, Sink, SinkRecord, SinkTarget, VIA_PROPERTY,
+};
+use rollcall_session::PublishOutcome;
+use rollcall_types::{Message, Record};
+use std::{collections::HashMap, sync::Arc, time::Duration};
+use tokio::time::{Instant, timeout};
+
+/// After this time a batch starts no further window, so that the sink loop can store its progress.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
+/// How long an admitted message waits for later ones, which may wait for quota.
+const ADMISSION_TIME_MAX: Duration = Duration::from_millis(100);
+/// How far one window can take the spools of later sinks beyond their limits.
+const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
+
+struct RepublishSink {
+    leader: GroupLeader,
+    name: Arc<str>,
+    skips_rules: bool,
+    window: Window,
+    waits: Waits,
+}
+
+pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSink) -> Box<dyn Sink> {
+    let mut limits = leader.node.config.source_limits;
+    if settings.pinned_to(name).is_none() {
+        // All groups may publish to one subscriber.
+        let groups = leader.node.replication.inboxes().groups().len().max(1);
+        limits.queue_messages /= groups;
+        limits.queue_bytes /= groups;
+    }
+    Box::new(RepublishSink {
+        leader: leader.clone(),
+        name: name.clone(),
+        skips_rules: matches!(&settings.target, SinkTarget::Republish(own) if own.skip_rules),
+        window: Window::new(&limits, settings.published_filter().into_iter().collect()),
+        waits: Waits::new(),
+    })
+}
+
+/// The outcomes of one batch.
+struct Progress<'b> {
+    batch: &'b [SinkRecord],
+    outcome: BatchOutcome,
+    /// By topic, the position of the first record that must be retried.
+    failed: HashMap<&'b str, usize>,
+}
+
+impl Progress<'_> {
+    fn follows_failure(&self, position: usize) -> bool {
+        self.failed.get(self.batch[position].topic.as_str()).is_some_and(|first| *first < position)
+    }
+
+    /// A record that has overtaken a failed one stays unsettled, so that its topic ends with the newest message.
+    fn settle(&mut self, position: usize, outcome: PublishOutcome) {
+        if self.follows_failure(position) {
+            return;
+        }
+        let batch = self.batch;
+        self.outcome.records[position] = match verdict(outcome) {
+            Verdict::Published => RecordOutcome::Delivered,
+            Verdict::Drop(reason) => RecordOutcome::Rejected(reason.to_owned()),
+            Verdict::Retry(reason) => {
+                self.failed.insert(batch[position].topic.as_str(), position);
+                if matches!(outcome, PublishOutcome::SpoolFull | PublishOutcome::QueueFull { .. }) {
+                    RecordOutcome::Unavailable(reason.to_owned())
+                } else {
+                    self.outcome.error = Some(ConnectorError::new(reason));
+                    RecordOutcome::Unsettled
+                }
+            }
+        };
+    }
+}
+
+/// Returns the record to publish, or its outcome if it cannot be published.
+fn prepare(one: &SinkRecord, limits: &SourceLimits) -> Result<Record, RecordOutcome> {
+    let mut message = Message::clone(&one.record.message);
+    if let Some(expiry_s) = &mut message.properties.expiry_s {
+        let waited_s = u32::try_from(unix_ms().saturating_sub(one.record.id.unix_ms()) / 1_000).unwrap_or(u32::MAX);
+        if waited_s >= (*expiry_s).max(1) {
+            return Err(RecordOutcome::Expired);
+        }
+        *expiry_s -= waited_s;
+    }
+    message.properties.user.push((VIA_PROPERTY.to_owned(), one.via.to_string()));
+    Ok(Record { message: Arc::new(limits.check(message).map_err(RecordOutcome::Rejected)?), ..one.record.clone() })
+}
+
+impl RepublishSink {
+    /// Admits the next records of the batch, at least one and at most a window.
+    async fn admit(&mut self, publisher: &Republisher, progress: &mut Progress<'_>) -> Vec<(usize, AdmittedMessage)> {
+        let (node, batch, started) = (&self.leader.node, progress.batch, Instant::now());
+        let (mut admitted, mut spool_bytes) = (Vec::new(), 0);
+        for (position, one) in batch.iter().enumerate().skip(progress.outcome.records.len()) {
+            progress.outcome.records.push(RecordOutcome::Unsettled);
+            if progress.follows_failure(position) {
+                continue;
+            }
+            let record = match prepare(one, &node.config.source_limits) {
+                Ok(record) => record,
+                Err(outcome) => {
+                    progress.outcome.records[position] = outcome;
+                    continue;
+                }
+            };
+            if timeout(QUOTA_TIMEOUT, node.broker.publisher.wait_for_source_quota()).await.is_err() {
+                progress.settle(position, PublishOutcome::OverQuota { retry_after_ms: 1 });
+                break;
+            }
+            match publisher.admit(record).await {
+                Ok(message) => {
+                    self.window.add(&one.record.message);
+                    spool_bytes += message.spool_bytes();
+                    admitted.push((position, message));
+                }
+                Err(outcome) => progress.settle(position, outcome),
+            }
+            if !self.window.is_open() || spool_bytes >= UNCOUNTED_BYTES_MAX || started.elapsed() >= ADMISSION_TIME_MAX {
+                break;
+            }
+        }
+        admitted
+    }
+}
+
+async fn dispatch(publisher: &Republisher, admitted: Vec<(usize, AdmittedMessage)>, progress: &mut Progress<'_>) {
+    let (mut positions, mut outcomes) = (Vec::new(), Vec::new());
+    for (position, message) in admitted {
+        if progress.follows_failure(position) {
+            continue;
+        }
+        match publisher.dispatch(message).await {
+            PublishProgress::Complete(outcome) if !matches!(outcome, PublishOutcome::Accepted { .. }) => {
+                progress.settle(position, outcome);
+            }
+            dispatched => {
+                positions.push(position);
+                outcomes.push(dispatched.outcome());
+            }
+        }
+    }
+    let outcomes = join_all(outcomes).await;
+    for (position, outcome) in positions.into_iter().zip(outcomes) {
+        progress.settle(position, outcome);
+    }
+}
+
+#[async_trait]
+impl Sink for RepublishSink {
+    async fn check(&mut self) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
+        let publisher = Republisher::new(&self.leader.node.broker.publisher, &self.name, self.skips_rules);
+        let Some((publisher, host)) = publisher.zip(host_for_sink(&self.leader, &self.name)) else {
+            return BatchOutcome::failed(ConnectorError::new(CLUSTER_UNAVAILABLE));
+        };
+        let messages: Vec<Arc<Message>> = batch.iter().map(|one| one.record.message.clone()).collect();
+        let (started, mut progress) =
+            (Instant::now(), Progress { batch, outcome: BatchOutcome::default(), failed: HashMap::new() });
+        while progress.outcome.records.len() < batch.len() && progress.outcome.error.is_none() {
+            self.window.wait_until_open(&*host, &messages[progress.outcome.records.len()..], &mut self.waits).await;
+            self.leader.stop_if_deposed().await;
+            let admitted = self.admit(&publisher, &mut progress).await;
+            dispatch(&publisher, admitted, &mut progress).await;
+            if started.elapsed() >= BATCH_TIME_MAX {
+                break;
+            }
+        }
+        // The window would retry a record that fails after an unsettled one of its topic out of turn.
+        for position in 0..progress.outcome.records.len() {
+            if progress.follows_failure(position) {
+                progress.outcome.records[position] = RecordOutcome::Unsettled;
+            }
+        }
+        progress.outcome
+    }
+}
