@@ -1,7 +1,8 @@
-//! Imports the users of EMQX's built-in database, and its `acl.conf`.
+//! Imports the users of EMQX's built-in database, its `acl.conf`, and the rules that republish.
 
 mod acl;
 mod names;
+mod rules;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,8 @@ pub enum Algorithm {
 pub struct Input<'a> {
     pub users: Option<&'a Path>,
     pub acl: Option<&'a Path>,
+    /// The response of `GET /api/v5/rules`.
+    pub rules: Option<&'a Path>,
     /// Not needed for bcrypt hashes and clear passwords, which are recognized.
     pub algorithm: Option<Algorithm>,
     /// A user name and its password, to verify `algorithm`.
@@ -40,6 +43,9 @@ pub struct Input<'a> {
 /// Plans the import. An error means that nothing can be imported safely.
 pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     let mut plan = Plan::default();
+    if let Some(path) = input.rules {
+        rules::translate(&TextFile::read(files, path)?, &mut plan)?;
+    }
     let mut superusers = Vec::new();
     if let Some(path) = input.users {
         (plan.users, superusers) = users::read(&TextFile::read(files, path)?, input, &mut plan.report)?;

@@ -15,6 +15,7 @@ fn import_users(text: &str, position: Option<SaltPosition>) -> Result<Plan, Stri
     let input = Input {
         users: Some(Path::new("users")),
         acl: Some(Path::new("acl")),
+        rules: None,
         algorithm: position.map(|position| Algorithm::Salted(Digest::Sha256, position)),
         known_login: Some(("a", "secret")),
         allow_unmatched: false,

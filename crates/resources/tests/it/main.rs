@@ -3,6 +3,7 @@
 
 mod bridges;
 mod integration;
+mod republish;
 mod request_templates;
 mod rule_corpus;
 mod rule_fuzzing;

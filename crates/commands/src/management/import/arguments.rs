@@ -9,7 +9,7 @@ use std::path::PathBuf;
 pub enum ImportCommand {
     /// Import Mosquitto's users, ACL, bridges, listeners and limits.
     Mosquitto(MosquittoArguments),
-    /// Import EMQX's users and acl.conf.
+    /// Import EMQX's users, acl.conf and republish rules.
     Emqx(EmqxArguments),
     /// Import users from a CSV file with the columns username, and password or password_hash.
     Users(UsersArguments),
@@ -77,7 +77,7 @@ pub struct MosquittoArguments {
 }
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("input").required(true).multiple(true).args(["users", "acl"])))]
+#[command(group(ArgGroup::new("input").required(true).multiple(true).args(["users", "acl", "rules"])))]
 pub struct EmqxArguments {
     /// CSV or JSON with user_id, password_hash, salt and is_superuser.
     #[arg(long, value_name = "FILE")]
@@ -85,6 +85,9 @@ pub struct EmqxArguments {
     /// acl.conf.
     #[arg(long, value_name = "FILE")]
     pub(super) acl: Option<PathBuf>,
+    /// The JSON response of GET /api/v5/rules. Rules are imported with their republish actions.
+    #[arg(long, value_name = "FILE")]
+    pub(super) rules: Option<PathBuf>,
     /// The authenticator's password_hash_algorithm.
     #[arg(long, value_name = "NAME", value_parser = ["plain", "md5", "sha", "sha256", "sha512", "pbkdf2", "bcrypt"])]
     pub(super) algorithm: Option<String>,

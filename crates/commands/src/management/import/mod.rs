@@ -61,6 +61,7 @@ fn import_emqx(arguments: &EmqxArguments) -> Result<(), Failure> {
     let password = password.map_err(|why| format!("cannot read --check-password-file: {why}"))?;
     let input = emqx::Input {
         users: arguments.users.as_deref(),
+        rules: arguments.rules.as_deref(),
         acl: arguments.acl.as_deref(),
         algorithm: arguments.algorithm.as_deref().map(|name| algorithm(name, arguments)).transpose()?,
         known_login: arguments.check_user.as_deref().zip(password.as_deref()),

@@ -10,6 +10,7 @@ mod outages;
 mod postgres;
 mod proxy;
 mod publishers;
+mod republish;
 mod rules;
 mod spools;
 mod status;

@@ -1,0 +1,146 @@
+//! Sinks that publish in their own cluster.
+
+use super::{await_sink, connect, get, put_everywhere, start};
+use crate::common::{cli, outcome};
+use crate::inboxes::devices::{WITHIN, arrive};
+use crate::rules::{api, client::Client};
+use rollcall_test_cluster::config::ADMIN;
+use rollcall_test_cluster::formats::await_format_8;
+use rollcall_test_cluster::mqtt::{Publish, Version, user_connect};
+use rollcall_test_cluster::{Cluster, Options};
+use serde_json::{Value, json};
+
+fn to(topic: &str, mut settings: Value) -> Value {
+    settings["type"] = "republish".into();
+    settings["topic"] = topic.into();
+    settings
+}
+
+fn publish(cluster: &Cluster, client_id: &str, topic: &str, payload: &Value) {
+    Client::clean(cluster, 0, client_id).publish(Publish::new(topic, payload.to_string()).at(1, 1));
+}
+
+fn subscribe(cluster: &Cluster, client_id: &str, filter: &str) -> Client {
+    Client::clean(cluster, 2, client_id).subscribed(filter, 1, &[])
+}
+
+fn payloads(client: &mut Client, count: usize) -> Vec<String> {
+    client.take(count).into_iter().map(|one| String::from_utf8(one.payload).unwrap()).collect()
+}
+
+#[track_caller]
+fn await_counts(cluster: &Cluster, sink: &str, delivered: usize, dead: usize) {
+    await_sink(cluster, sink, WITHIN, |status| {
+        status["delivered"] == delivered && status["dead"] == dead && status["pending"] == 0
+    });
+}
+
+fn a_retained_backlog_of_several_publishers_keeps_its_order(cluster: &Cluster) {
+    let sink = |enabled: bool| to("state", json!({"value": "${payload.n}", "retain": true, "enabled": enabled}));
+    connect(cluster, "state", "FOREACH payload.list DO item AS n FROM 'readings'", &sink(false));
+    for part in 0..5 {
+        let all = Vec::from_iter(part * 100..(part + 1) * 100);
+        publish(cluster, &format!("meter-{part}"), "readings", &json!({"list": all}));
+    }
+    let mut live = subscribe(cluster, "live", "state");
+    put_everywhere(cluster, "sinks/state", &sink(true));
+    await_counts(cluster, "state", 500, 0);
+    let (mut received, mut seen) = (payloads(&mut live, 500), std::collections::BTreeSet::new());
+    // A change of leader may repeat messages.
+    received.retain(|payload| seen.insert(payload.clone()));
+    assert_eq!(received, Vec::from_iter((0..500).map(|n: u32| n.to_string())));
+    assert_eq!(payloads(&mut subscribe(cluster, "late", "state"), 1), ["499"]);
+}
+
+fn a_reserved_topic_is_a_dead_letter_whose_retry_replaces_no_newer_state(cluster: &Cluster) {
+    let sink = |topic: &str| to(topic, json!({"value": "${payload.to}", "retain": true}));
+    connect(cluster, "steered", "SELECT * FROM 'steer'", &sink("${payload.to}"));
+    for topic in ["$events/client_connected", "safe"] {
+        publish(cluster, "driver", "steer", &json!({"to": topic}));
+    }
+    await_counts(cluster, "steered", 1, 1);
+    put_everywhere(cluster, "sinks/steered", &sink("safe"));
+    assert!(api(cluster, 0, "POST", "sinks/steered/dead-letters/retry", &Value::Null).status < 300);
+    await_counts(cluster, "steered", 2, 0);
+    assert_eq!(payloads(&mut subscribe(cluster, "reader", "safe"), 1), ["safe"]);
+}
+
+fn a_cycle_of_two_full_spools_drains_and_ends(cluster: &Cluster) {
+    let sink =
+        |topic: &str, enabled: bool| to(topic, json!({"enabled": enabled, "spool_bytes_max": 65_536, "via_users": []}));
+    let (pairs, mut accepted) = ([("ping", "pong"), ("pong", "ping")], 0);
+    let (mut publisher, _) = arrive(cluster, 0, &user_connect(Version::V5, "player"));
+    for (from, topic) in pairs {
+        connect(cluster, from, &format!("SELECT * FROM '{from}'"), &sink(topic, false));
+        let count =
+            (0..50).take_while(|_| publisher.publish_acknowledged(from, &[b'x'; 8_000], false).unwrap() < 0x80).count();
+        assert!((1..50).contains(&count), "{count}");
+        accepted += count;
+    }
+    for (from, topic) in pairs {
+        put_everywhere(cluster, &format!("sinks/{from}"), &sink(topic, true));
+    }
+    for (name, _) in pairs {
+        await_counts(cluster, name, accepted, 0);
+    }
+}
+
+fn a_cycle_with_foreach_has_a_limited_fan_out(cluster: &Cluster) {
+    for (from, topic) in [("left", "right"), ("right", "left")] {
+        let sql = format!("FOREACH payload.list DO payload.list AS list FROM '{from}'");
+        connect(cluster, from, &sql, &to(topic, json!({})));
+    }
+    publish(cluster, "fan", "left", &json!({"list": [1, 2, 3]}));
+    await_counts(cluster, "right", 9, 0);
+    await_counts(cluster, "left", 3, 0);
+    put_everywhere(
+        cluster,
+        "rules/right",
+        &json!({"sql": "FOREACH payload.list DO item FROM 'right'", "sinks": ["right"]}),
+    );
+    publish(cluster, "fan", "left", &json!({"list": vec![0; 101]}));
+    await_counts(cluster, "right", 9, 101);
+    assert!(get(cluster, 0, "sinks/right/dead-letters?limit=1").to_string().contains("10201 messages"));
+}
+
+/// The cluster is its own remote broker, and MQTT 3.1.1 removes `rollcall-via`.
+fn a_cycle_through_a_bridge_ends(cluster: &Cluster) {
+    let url = format!("mqtt://{}", cluster.nodes[0].addresses.mqtt);
+    let mut bridge = json!({"type": "mqtt", "url": url, "version": "3.1.1", "username": ADMIN.0, "password": ADMIN.1});
+    bridge["topic"] = "remote".into();
+    connect(cluster, "bridge", "SELECT * FROM 'outbound'", &bridge);
+    connect(cluster, "turn", "SELECT * FROM 'inbound'", &to("outbound", json!({})));
+    bridge["topic"] = "inbound".into();
+    bridge["filters"] = json!(["remote"]);
+    Client::clean(cluster, 0, "origin").publish(Publish { retain: true, ..Publish::new("inbound", "x").at(1, 1) });
+    await_counts(cluster, "bridge", 1, 0);
+    put_everywhere(cluster, "sources/bridge", &bridge);
+    await_counts(cluster, "turn", 2, 0);
+    await_counts(cluster, "bridge", 1, 0);
+}
+
+fn an_imported_emqx_rule_republishes(cluster: &Cluster) {
+    let action = json!({"function": "republish", "args": {"topic": "new/${clientid}/${payload.end}"}});
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let rules = json!({"data": [{"id": "old", "sql": "SELECT * FROM \"old\"", "actions": [action]}]});
+    std::fs::write(file.path(), rules.to_string()).unwrap();
+    for result in ["created", "unchanged"] {
+        let (code, text) = outcome(cli(cluster, (0, ADMIN), &["import", "emqx", "--rules"]).arg(file.path()).output());
+        assert!(code == Some(0) && text.contains(result), "{text}");
+    }
+    let mut subscriber = subscribe(cluster, "migrated", "new/lamp/7");
+    publish(cluster, "lamp", "old", &json!({"end": 7}));
+    assert_eq!(payloads(&mut subscriber, 1), [r#"{"end":7}"#]);
+}
+
+#[test]
+fn rules_republish_in_order_and_cycles_end() {
+    let cluster = start(Options::beside_others());
+    await_format_8(&cluster);
+    a_retained_backlog_of_several_publishers_keeps_its_order(&cluster);
+    a_reserved_topic_is_a_dead_letter_whose_retry_replaces_no_newer_state(&cluster);
+    a_cycle_of_two_full_spools_drains_and_ends(&cluster);
+    a_cycle_with_foreach_has_a_limited_fan_out(&cluster);
+    a_cycle_through_a_bridge_ends(&cluster);
+    an_imported_emqx_rule_republishes(&cluster);
+}
