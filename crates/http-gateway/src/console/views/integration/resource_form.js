@@ -8,9 +8,15 @@ import { activeFields, schemaFields, toResource, toValues } from "./schema_field
 import { showSavedWarnings } from "./warnings.js";
 
 /** The settings of sinks and sources that are shown first, in this order. */
-const MAIN = ["url", "bootstrap_servers", "endpoint", "filters", "topics", "consumer_group", "topic", "username", "password", "access_key", "secret_key", "enabled"];
+const MAIN = ["url", "bootstrap_servers", "endpoint", "filters", "topics", "consumer_group", "topic", "username", "password", "access_key", "secret_key", "table", "columns", "upsert_key", "enabled"];
+const REPUBLISH_MAIN = ["topic", "value", "qos", "retain", "enabled"];
+/**
+ * The common setting that a type of sink rejects.
+ * @type {Record<string, string>}
+ */
+const UNUSED = { http: "topic", postgres: "topic", republish: "key" };
 /** @type {Record<string, string>} */
-const TYPES = { kafka: "Kafka", rocketmq: "RocketMQ", http: "HTTP", mqtt: "MQTT" };
+const TYPES = { kafka: "Kafka", rocketmq: "RocketMQ", http: "HTTP", mqtt: "MQTT", postgres: "PostgreSQL", republish: "Republish" };
 
 export const typeName = (/** @type {string} */ type) => TYPES[type] ?? type;
 
@@ -27,7 +33,7 @@ export async function editResource(kindName, existing) {
   /** @type {Values[]} */
   const variants = schema.oneOf ?? [];
   const types = variants.map((variant) => variant.properties.type.enum[0]);
-  const fieldsOf = (/** @type {string} */ type) => schemaFields(variants[types.indexOf(type)] ?? schema, kind.secret_fields);
+  const fieldsOf = (/** @type {string} */ type) => schemaFields(variants[types.indexOf(type)] ?? schema, kind.secret_fields).filter(({ name }) => name !== UNUSED[type]);
   // An example shows the shape of JSON fields, but an example secret must never become a real one.
   const example = types.length || kind.secret_fields.length ? {} : kind.example;
   /** @type {{ value: Values, headers: Record<string, string> }} */
@@ -37,14 +43,15 @@ export async function editResource(kindName, existing) {
 
   /** @type {(values: Values) => Field[]} */
   const fields = (values) => {
-    const rank = (/** @type {Field} */ { name }) => (MAIN.includes(name) ? MAIN.indexOf(name) : MAIN.length);
+    const main = values.type === "republish" ? REPUBLISH_MAIN : MAIN;
+    const rank = (/** @type {Field} */ { name }) => (main.includes(name) ? main.indexOf(name) : main.length);
     const own = activeFields(fieldsOf(values.type), values).sort((a, b) => (types.length ? rank(a) - rank(b) : 0));
     const secrets = existing ? own.filter(({ secret }) => secret) : [];
     /** @type {(Field | false)[]} */
     const all = [
       { name: "name", label: "Name", required: true, disabled: Boolean(existing) },
       types.length > 0 && { name: "type", label: "Type", type: "select", options: types.map((one) => [one, typeName(one)]), disabled: Boolean(existing) },
-      ...own.map((field) => ({ ...field, advanced: types.length > 0 && !MAIN.includes(field.name), placeholder: secrets.includes(field) ? "Unchanged" : field.placeholder })),
+      ...own.map((field) => ({ ...field, advanced: types.length > 0 && !main.includes(field.name), placeholder: secrets.includes(field) ? "Unchanged" : field.placeholder })),
       secrets.length > 0 && { name: "remove", label: "Remove stored secrets", type: "checks", options: secrets.map(({ name, label }) => [name, label]), advanced: true },
     ];
     return all.filter((field) => field !== false);

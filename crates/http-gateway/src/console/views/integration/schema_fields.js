@@ -3,12 +3,12 @@
 import { splitLines } from "../../ui/fields.js";
 import { capitalize } from "../../ui/format.js";
 
-/** @typedef {Field & { json: "string" | "integer" | "boolean" | "lines" | "any" | "section", secret: boolean, fallback: unknown }} SchemaField */
+/** @typedef {Field & { json: "string" | "integer" | "boolean" | "lines" | "template" | "any" | "section", secret: boolean, fallback: unknown }} SchemaField */
 
 /** @type {Record<string, string>} */
 const LABELS = { age_s: "Keep for (seconds)", tls: "Use TLS", "tls.ca": "TLS CA", "tls.certificate": "TLS certificate", "tls.key": "TLS key", sasl_mechanism: "SASL mechanism", username: "User" };
 /** @type {Record<string, string>} */
-const TERMS = { url: "URL", urls: "URLs", qos: "QoS", tls: "TLS", mqtt: "MQTT", json: "JSON", username: "user name", inflight: "in-flight messages" };
+const TERMS = { url: "URL", urls: "URLs", qos: "QoS", tls: "TLS", mqtt: "MQTT", json: "JSON", utf8: "UTF-8", username: "user name", inflight: "in-flight messages" };
 /** @type {Record<string, string>} */
 const UNITS = { s: "seconds", ms: "milliseconds", bytes: "bytes", percent: "%" };
 
@@ -49,6 +49,7 @@ export function schemaFields(schema, secrets, prefix = "") {
     if (types.includes("boolean")) {
       return one(types.includes("null") ? { json: "any", type: "select", options: [["", "Default"], ["true", "Yes"], ["false", "No"]] } : { json: "boolean", type: "checkbox" });
     }
+    if (property.oneOf?.some((/** @type {Values} */ { type }) => type === "string")) return one({ json: "template", type: "text" });
     if (types.includes("integer")) return one({ json: "integer", type: "number", min: property.minimum, max: property.maximum, placeholder });
     if (types.includes("string")) return one({ json: "string", type: prefix === "tls." ? "pem" : base.secret ? "password" : "text", placeholder });
     if (property.items?.type === "string") return one({ json: "lines", type: "textarea", rows: 2, hint: `${hint} One per line.` });
@@ -100,6 +101,7 @@ function parse({ json, label }, value) {
   if (json === "section") return value ? {} : null;
   if (value === "" || value === undefined) return undefined;
   if (json === "integer") return Number(value);
+  if (json === "template") return /^(true|false|0|[1-9]\d*)$/.test(value) ? JSON.parse(value) : value;
   if (json === "lines") return splitLines(value);
   try {
     return json === "any" ? JSON.parse(value) : value;
