@@ -148,6 +148,24 @@ integration:
   # -- Existing Secret with the credentials of sinks and sources. `file:NAME` in their settings reads the key `NAME`. Changing the Secret's contents needs no restart.
   existingSecret: ""
 
+backup:
+  # -- Take [scheduled backups](../../docs/operating/back-up.md#scheduled-backups) with a CronJob. Changing this restarts the nodes. With `secrets.existingSecret`, add the key `backup-token` with at least 32 random characters.
+  enabled: false
+  # -- Schedule of the CronJob, in UTC.
+  schedule: "17 2 * * *"
+  # -- Number of backups to keep.
+  keep: 7
+  # -- Age of the last stored backup, in hours, above which an alert fires. It needs `metrics.prometheusRule.enabled`.
+  maxAgeHours: 26
+  # -- Timeout of one job with its retries, in seconds.
+  seconds: 3600
+  # -- Existing PVC for the backups. If empty, the chart creates one, which `helm uninstall` keeps.
+  existingClaim: ""
+  # -- Size of the created PVC. It should hold one backup more than `backup.keep`.
+  size: 8Gi
+  # -- Storage class of the created PVC; empty uses the cluster's default.
+  storageClass: ""
+
 # -- CPU and memory of each node.
 resources:
   requests:

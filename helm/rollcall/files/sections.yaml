@@ -63,6 +63,15 @@ persistence:
 integration:
   spoolSize: ''
   existingSecret: ''
+backup:
+  enabled: false
+  schedule: 17 2 * * *
+  keep: 7
+  maxAgeHours: 26
+  seconds: 3600
+  existingClaim: ''
+  size: 8Gi
+  storageClass: ''
 topologySpread:
   key: topology.kubernetes.io/zone
   whenUnsatisfiable: ScheduleAnyway

@@ -100,6 +100,10 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{ .Values.secrets.existingSecret | default (include "rollcall.fullname" .) }}
 {{- end -}}
 
+{{- define "rollcall.backupSecret" -}}
+{{- .Values.secrets.existingSecret | default (printf "%s-backup" (include "rollcall.fullname" .)) -}}
+{{- end -}}
+
 {{- define "rollcall.serviceAccount" -}}
 {{- if .Values.serviceAccount.create -}}
 {{ .Values.serviceAccount.name | default (include "rollcall.fullname" .) }}

@@ -1,5 +1,6 @@
 {{- /* The pod of a hook: one container that runs a script of CLI commands. Arguments: `root`, `script` and `component`.
-       `env` adds those variables and the credentials of admin; `asNode` adds the variables and files of a node. */ -}}
+       `env` adds those variables and the credentials of admin, or with `backupToken` only that token;
+       `asNode` adds the variables and files of a node. */ -}}
 {{- define "rollcall.hookPod" -}}
 {{- $root := .root -}}
 restartPolicy: Never
@@ -36,6 +37,13 @@ containers:
         drop: [ALL]
     {{- if .env }}
     env:
+      {{- if .backupToken }}
+      - name: ROLLCALL_TOKEN
+        valueFrom:
+          secretKeyRef:
+            name: {{ include "rollcall.backupSecret" $root }}
+            key: backup-token
+      {{- else }}
       - name: ROLLCALL_USER
         value: admin
       - name: ROLLCALL_PASSWORD
@@ -45,6 +53,7 @@ containers:
             key: admin-password
       - name: SECRET
         value: {{ include "rollcall.secretName" $root | quote }}
+      {{- end }}
       {{- if $root.Values.tls.admin }}
       - name: ROLLCALL_CA_FILE
         value: /etc/rollcall/tls/ca.crt

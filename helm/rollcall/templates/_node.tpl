@@ -52,6 +52,10 @@
 {{- end }}
 - name: ROLLCALL_ADMIN_PASSWORD_FILE
   value: /etc/rollcall/secrets/admin-password
+{{- if and .Values.backup.enabled (or .Values.secrets.existingSecret (not .Preflight)) }}
+- name: ROLLCALL_AUTH__BACKUP_TOKEN_FILE
+  value: /etc/rollcall/secrets/backup-token
+{{- end }}
 # Credentials for CLI commands run with `kubectl exec`.
 - name: ROLLCALL_USER
   value: admin
@@ -174,6 +178,14 @@
           items:
             - key: admin-password
               path: admin-password
+      {{- if .Values.backup.enabled }}
+      - secret:
+          optional: {{ $optional }}
+          name: {{ include "rollcall.backupSecret" . }}
+          items:
+            - key: backup-token
+              path: backup-token
+      {{- end }}
       {{- range $index, $key := list (include "rollcall.clusterSecretKey" .) .Values.secrets.acceptedClusterSecretKey | compact }}
       - secret:
           optional: {{ $optional }}

@@ -1,0 +1,3 @@
+backup:
+  enabled: true
+  keep: 2
