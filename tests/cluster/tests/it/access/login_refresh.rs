@@ -124,7 +124,8 @@ fn changes_in_postgres_reach_connections_sessions_and_wills() {
     assert_only_last_will(&cluster, &mut watcher, &["online", "delayed", "kept"]);
 
     // Without a refresh, the next login withholds what was queued after the revocation.
-    offline.disconnect().unwrap();
+    drop(offline);
+    cluster.wait_online(&[0], "offline", false, WITHIN);
     postgres.query("UPDATE grants SET topic = 'new' WHERE name = 'offline'");
     publish(&cluster, 0, "cmd", 1, 3..4);
     let mut offline = subscribed(&cluster, 0, &device("offline"), "new", 1);
