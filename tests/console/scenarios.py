@@ -280,6 +280,29 @@ def repairs_a_stuck_sink(t) -> None:
             t.call("DELETE", path)
 
 
+def creates_republish_and_postgres_sinks(t) -> None:
+    browser = t.browser
+    browser.go("sinks")
+    browser.click("Create sink")
+    browser.submit("Save", name="copy", type="republish", topic="copy/${topic}", qos="1", retain="${payload.keep}")
+    browser.click("Edit sink copy")
+    browser.submit("Save", value="${payload.n}")
+    sink = t.call("GET", "sinks/copy")
+    assert (sink["qos"], sink["retain"], sink["value"]) == (1, "${payload.keep}", "${payload.n}"), sink
+
+    browser.click("Create sink")
+    browser.fill("dialog", name="rows", type="postgres", url="postgres://app@127.0.0.1:1/iot", table="readings")
+    # Unticks the box, so that the sink does not connect.
+    browser.submit("Save", columns='{"id": "clientid"}', upsert_key="id", enabled=True)
+    browser.shows("main", "PostgreSQL")
+    sink = t.call("GET", "sinks/rows")
+    assert (sink["columns"], sink["upsert_key"], sink["enabled"]) == ({"id": "clientid"}, ["id"], False), sink
+    for name in ("copy", "rows"):
+        browser.click(f"Delete sink {name}")
+        browser.submit("Delete")
+    browser.go("rules")
+
+
 def watches_the_lag_of_a_kafka_sink(t):
     if not kafka.installed():
         assert not os.environ.get("ROLLCALL_SCENARIOS_ALL"), "Kafka is missing, and ROLLCALL_SCENARIOS_ALL is set"
@@ -439,6 +462,7 @@ ALL = (
     manages_device_identities,
     *administration.ALL,
     repairs_a_stuck_sink,
+    creates_republish_and_postgres_sinks,
     watches_the_lag_of_a_kafka_sink,
     *fleets.ALL,
     shows_every_view,
