@@ -35,13 +35,14 @@ impl World {
     }
 
     fn a_wrong_file_names_its_line_and_changes_nothing(&self) {
+        let before = recorded_changes(&self.cluster, 0);
         self.checkout.write("wrong.toml", "\u{feff}[rules.bad]\r\nsql = 'SELECT * FROM \"a\"'\r\nsinks = ['none']\r\n");
         let error = self.apply(0, "cluster.toml wrong.toml", 1);
         assert!(error.contains("wrong.toml:3: rules.bad: "), "{error}");
         assert_eq!(self.apply(1, "cluster.toml wrong.toml --dry-run", 1), error);
         assert!(self.apply(2, "cluster.toml --prune", 1).contains("the last administrator"));
         let preview = self.apply(0, "cluster.toml --dry-run", 0);
-        assert!(recorded_changes(&self.cluster, 0).is_empty());
+        assert_eq!(recorded_changes(&self.cluster, 0), before);
         let applied = self.apply(0, "cluster.toml", 0);
         assert_eq!(
             preview
