@@ -129,7 +129,9 @@ fn every_type_is_registered(cluster: &Cluster) {
     for kind in ["sinks", "sources"] {
         let error = api(cluster, 0, "PUT", &format!("{kind}/new"), &json!({"type": "unknown"})).text();
         let (_, known) = error.split_once("expected one of: ").unwrap_or_else(|| panic!("{error}"));
-        assert!(known.split('"').next().unwrap().split(", ").all(|name| REGISTERED.contains(&name)), "{error}");
+        // A republish sink has no connector, server or credentials. It has its own scenario.
+        let mut connectors = known.split('"').next().unwrap().split(", ").filter(|name| *name != "republish");
+        assert!(connectors.all(|name| REGISTERED.contains(&name)), "{error}");
     }
 }
 
