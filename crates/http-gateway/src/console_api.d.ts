@@ -229,6 +229,12 @@ declare namespace Api {
     "certificates": Array<Api.Certificate>;
     "next"?: string | null;
   };
+  type ChangeAction = "create" | "update" | "delete";
+  type ChangeTarget = {
+    "name": string;
+    "section": string;
+    "version"?: string | null;
+  };
   type ClaimedAction = "connect" | "publish" | "subscribe" | "all";
   type ClearedDeadLetters = {
     "count": number;
@@ -356,6 +362,11 @@ declare namespace Api {
     "decided_by": string;
     "rule"?: string | null;
     "stored_user": boolean;
+  };
+  type FieldChange = {
+    "after"?: string | null;
+    "before"?: string | null;
+    "field": string;
   };
   type Finding = {
     "at"?: number | null;
@@ -504,6 +515,17 @@ declare namespace Api {
     "client_ids": Array<string>;
     "delete_session"?: boolean;
   };
+  type GivenLoginRefresh = {
+    "client_id"?: string | null;
+    "username"?: string | null;
+  };
+  type GivenManifest = {
+    "discard_records"?: boolean;
+    "manifest": Api.Manifest;
+    "planned"?: Array<Api.ChangeTarget>;
+    "prune"?: boolean;
+    "without_passwords"?: boolean;
+  };
   type GivenMessage = {
     "client_id"?: string | null;
     "dry_run"?: boolean;
@@ -517,6 +539,13 @@ declare namespace Api {
   type GivenPassword = {
     "password": string;
     "reject_weak_password"?: boolean;
+  };
+  type GivenPasswordCheck = {
+    "password": string;
+    "username": string;
+  };
+  type GivenPasswordChecks = {
+    "users": Array<Api.GivenPasswordCheck>;
   };
   type GivenPlace = {
     "place": number;
@@ -582,6 +611,16 @@ declare namespace Api {
     "reject_weak_password"?: boolean;
     "role"?: Api.Role | null;
     "username"?: string | null;
+  };
+  type GivenUserChange = {
+    "delete"?: boolean;
+    "password"?: string | null;
+    "role"?: Api.Role | null;
+    "username": string;
+    "version"?: string | null;
+  };
+  type GivenUserChanges = {
+    "users": Array<Api.GivenUserChange>;
   };
   type GivenUserDeletion = {
     "usernames": Array<string>;
@@ -675,6 +714,42 @@ declare namespace Api {
   type LoadPoint = (Api.Load) & ({
     "at": number;
   });
+  type LoginRefresh = {
+    "changed": number;
+    "deferred": number;
+    "finished": boolean;
+    "id": string;
+    "revoked": number;
+    "unchanged": number;
+  };
+  type Manifest = {
+    "entries": Array<Api.ManifestEntry>;
+    "sections": Array<string>;
+  };
+  type ManifestChange = {
+    "action": Api.ChangeAction;
+    "fields": Array<Api.FieldChange>;
+    "target": Api.ChangeTarget;
+  };
+  type ManifestEntry = {
+    "fields": { [key: string]: unknown };
+    "name": string;
+    "references"?: Array<string>;
+    "section": string;
+  };
+  type ManifestFinding = {
+    "field": string;
+    "message": string;
+    "name": string;
+    "section": string;
+  };
+  type ManifestPlan = {
+    "administrators": Array<string>;
+    "caller"?: string | null;
+    "changes": Array<Api.ManifestChange>;
+    "errors": Array<Api.ManifestFinding>;
+    "warnings": Array<Api.ManifestFinding>;
+  };
   type Message = {
     "payload"?: string | null;
     "payload_base64"?: string | null;
@@ -781,6 +856,10 @@ declare namespace Api {
   };
   type Partitions = {
     "partitions": Array<Api.Partition>;
+  };
+  type PasswordChecks = {
+    "checked": number;
+    "different": Array<Api.ChangeTarget>;
   };
   type Policies = {
     "policies": Array<Api.Policy>;
@@ -986,6 +1065,8 @@ declare namespace Api {
     "total"?: number | null;
   };
   type RetiredDevices = {
+    "not_members": Array<string>;
+    "online": Array<string>;
     "retired": number;
   };
   type Role = "client" | "viewer" | "operator" | "admin";
@@ -999,6 +1080,7 @@ declare namespace Api {
     "unanswered": Array<string>;
   };
   type Rule = {
+    "dialect"?: "rollcall" | "emqx" | "aws";
     "enabled"?: boolean;
     "name"?: string;
     "remark"?: string;
@@ -1014,10 +1096,12 @@ declare namespace Api {
   type RuleCounters = {
     "failed": number;
     "filtered": number;
+    "last_error"?: string | null;
     "matched": number;
     "name": string;
   };
   type RuleTest = {
+    "dialect"?: string | null;
     "message": Api.GivenMessage;
     "sql": string;
     "username"?: string;
@@ -1025,6 +1109,7 @@ declare namespace Api {
   type RuleTestResult = {
     "matched": boolean;
     "output"?: { [key: string]: unknown } | null;
+    "outputs"?: Array<unknown>;
     "rejected_by"?: string | null;
     "sample_payload"?: string | null;
     "sample_topic"?: string | null;
@@ -1084,7 +1169,7 @@ declare namespace Api {
     "revision"?: number;
     "spool_bytes_max"?: number;
     "topic"?: string | null;
-    "type": "http" | "kafka" | "mqtt" | "rocketmq";
+    "type": "http" | "kafka" | "mqtt" | "postgres" | "republish" | "rocketmq";
     "value"?: string | null;
     "via_users"?: Array<string> | null;
     "warnings"?: Array<Api.ResourceWarning>;
@@ -1174,6 +1259,58 @@ declare namespace Api {
     "username"?: string | null;
     "value"?: string | null;
     "version"?: "5" | "3.1.1";
+    "via_users"?: Array<string> | null;
+    "when_full"?: "reject" | "drop";
+  } | {
+    "batch_records"?: number;
+    "columns"?: { [key: string]: string };
+    "create_table"?: Array<{
+      "name": string;
+      "type": string;
+    }>;
+    "enabled"?: boolean;
+    "key"?: string;
+    "password"?: string | null;
+    "position_table"?: string | null;
+    "remark"?: string;
+    "spool_bytes_max"?: number;
+    "table"?: string;
+    "timeout_ms"?: number;
+    "tls"?: {
+      "ca"?: string | null;
+      "certificate"?: string | null;
+      "key"?: string | null;
+    } | null;
+    "topic"?: string | null;
+    "type": "postgres";
+    "upsert_key"?: Array<string>;
+    "upsert_version"?: string | null;
+    "url"?: string;
+    "username"?: string | null;
+    "value"?: string | null;
+    "via_users"?: Array<string> | null;
+    "when_full"?: "reject" | "drop";
+  } | {
+    "batch_records"?: number;
+    "content_type"?: string | null;
+    "correlation_data"?: string | null;
+    "enabled"?: boolean;
+    "keep_properties"?: boolean;
+    "key"?: string;
+    "message_expiry_s"?: string | number | boolean;
+    "ordered"?: boolean;
+    "qos"?: string | number | boolean;
+    "remark"?: string;
+    "response_topic"?: string | null;
+    "retain"?: string | number | boolean;
+    "skip_rules"?: boolean;
+    "spool_bytes_max"?: number;
+    "topic"?: string | null;
+    "type": "republish";
+    "user_properties"?: { [key: string]: string };
+    "user_properties_from"?: string | null;
+    "utf8_payload"?: string | number | boolean;
+    "value"?: string | null;
     "via_users"?: Array<string> | null;
     "when_full"?: "reject" | "drop";
   } | {
@@ -1533,6 +1670,9 @@ interface ApiPaths {
     GET: { body: never; response: null };
     POST: { body: never; response: Api.Restored };
   };
+  "backup/{id}/confirm": {
+    POST: { body: never; response: null };
+  };
   "block-rules": {
     GET: { body: never; response: Api.BlockRules };
   };
@@ -1661,6 +1801,27 @@ interface ApiPaths {
   "log-level": {
     GET: { body: never; response: Api.Level };
     PUT: { body: Api.Level; response: Api.Level };
+  };
+  "login-refreshes": {
+    POST: { body: Api.GivenLoginRefresh; response: Api.LoginRefresh };
+  };
+  "login-refreshes/{id}": {
+    GET: { body: never; response: Api.LoginRefresh };
+  };
+  "manifest": {
+    GET: { body: never; response: Api.Manifest };
+  };
+  "manifest/password-checks": {
+    POST: { body: Api.GivenPasswordChecks; response: Api.PasswordChecks };
+  };
+  "manifest/plan": {
+    POST: { body: Api.GivenManifest; response: Api.ManifestPlan };
+  };
+  "manifest/settings": {
+    POST: { body: Api.GivenManifest; response: null };
+  };
+  "manifest/users": {
+    POST: { body: Api.GivenUserChanges; response: null };
   };
   "messages": {
     GET: { body: never; response: Api.Messages };
