@@ -52,8 +52,9 @@ fn repeated_outages_do_not_postpone_an_alert_forever() {
 
 #[test]
 fn frequent_outages_postpone_an_alert_by_minutes_and_a_continuous_one_until_its_end() {
+    // The fourth counted outage grants no grace period, but the one for which the timer is set still runs out.
     for (for_s, gap_s, raised_after_s) in
-        [(60, 20, Some(140)), (60, 59, Some(295)), (600, 30, Some(330)), (60, 4, None)]
+        [(60, 20, Some(160)), (60, 59, Some(295)), (600, 30, Some(540)), (60, 4, None)]
     {
         let mut world = World::with_rule(AlertCondition::Offline { for_s });
         world.flap("a");
