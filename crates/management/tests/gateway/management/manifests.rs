@@ -63,7 +63,7 @@ fn users_can_be_sent_again_and_every_comparison_is_audited() {
     );
 
     let [right, wrong] = ["a", "root"].map(|name| json!({"username": name, "password": "x"}));
-    assert_eq!(post(&mut admin, "password-checks", &json!({"users": [right, right]})).status(), 400);
+    assert_eq!(post(&mut admin, "password-checks", &json!({"users": [right, right]})).status(), 422);
     let checked = parsed(&post(&mut admin, "password-checks", &json!({"users": [right, wrong]})).body);
     assert_eq!((checked["checked"].as_u64(), checked["different"][0]["name"].as_str()), (Some(2), Some("root")));
     let deletion = json!({"username": "root", "version": checked["different"][0]["version"], "delete": true});
