@@ -131,7 +131,8 @@ class Values(unittest.TestCase):
         for name in AUTHENTICATORS:
             known = {path.rsplit(".", 1)[1] for path in keys if path.startswith(f"auth.{name}.")}
             self.assertGreater(len(known), 1, name)
-            self.assertEqual(set(schema["auth"]["properties"][name]["properties"]), known - {"secret", "password"}, name)
+            accepted = set(schema["auth"]["properties"][name]["properties"])
+            self.assertEqual(accepted, known - {"secret", "password"}, name)
         compared = 0
         for path, meaning in keys.items():
             place = {"properties": schema}
