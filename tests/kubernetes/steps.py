@@ -294,6 +294,20 @@ def rotate_secret(drill: Drill) -> None:
     assert "accepted" not in kubectl("exec rollcall-0 -- ls /etc/rollcall/secrets")
 
 
+def apply_manifest(drill: Drill) -> None:
+    """an upgrade applies a manifest"""
+    before = kube.pods()
+    manifest = 'users.from-git = { role = "client", password = { from_env = "PASSWORD" } }'
+    with tempfile.TemporaryDirectory() as directory:
+        enter = f"cd '{directory}'"
+        sh(f"{enter}; cat >cluster.toml; printf drill >hook-token; echo PASSWORD=drill >secrets.env", typed=manifest)
+        for create in (drill.pages.command("apply", "--from-file"), drill.pages.command("apply", "--from-env-file")):
+            sh(f"{enter}; {create}")
+        sh(drill.pages.command("apply", "helm upgrade").replace("cluster.toml", f"'{directory}/cluster.toml'"))
+    assert "from-git" in kubectl("exec rollcall-0 -- rollcall users list")
+    assert kube.pods() == before, "a pod has restarted"
+
+
 STEPS = {
     readme: UNTOUCHED,
     install: UNTOUCHED,
@@ -316,6 +330,7 @@ STEPS = {
     upgrade: FROM_EARLIER,
     sink_credentials: PLANNED,
     rotate_secret: PLANNED,
+    apply_manifest: UNTOUCHED,
 }
 
 
