@@ -10,6 +10,7 @@ use rollcall_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::recipients::Recipients;
+use crate::sequences::RecordSequence;
 use crate::spool::{Export, SpoolChange, pinned::ReceiptChange};
 use crate::user_limits::UserLimits;
 
@@ -116,6 +117,24 @@ pub enum Operation {
     ChangeSuspensions(Attachment, SuspensionChange),
     /// Appends the records of a QoS 2 message from another group once. Added in storage format 8.
     Receipt(Box<ReceiptChange>),
+    /// Added in storage format 8.
+    Republish(Box<Republish>),
+}
+
+/// An effect of a republished record, which the group applies only once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Republish {
+    pub record: RecordSequence,
+    pub action: RepublishAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RepublishAction {
+    /// Appends what the rules made of the message to the spools that do not have it yet.
+    Export(Vec<Export>),
+    /// Commits a QoS 2 message in the group of its sink, like [`Operation::Accept`]. The spools and the sessions without
+    /// an inbox must have it already, because the sink does not repeat it afterwards.
+    Publish { publish: Option<Publish>, other_groups: Vec<(InboxGroup, Recipients)> },
 }
 
 /// A request to attach a connection to the session that the connection's claim names.

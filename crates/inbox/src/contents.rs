@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use rollcall_types::Message;
+use rollcall_types::{InboxGroup, Message};
 
 use crate::command::{
-    Command, DirectMessage, InboxMaintenance, Operation, Progress, Publish, Restore, Step, Subscription,
+    Command, DirectMessage, InboxMaintenance, Operation, Progress, Publish, RepublishAction, Restore, Step,
+    Subscription,
 };
 use crate::query::LogPosition;
 use crate::recipients::Recipients;
@@ -109,7 +110,7 @@ impl Operation {
     fn needs_format_8(&self) -> bool {
         match self {
             Operation::Subscribe(_, subscriptions) => subscriptions.iter().any(Subscription::is_marked_suspended),
-            _ => matches!(self, Operation::ChangeSuspensions(..) | Operation::Receipt(_)),
+            _ => matches!(self, Operation::ChangeSuspensions(..) | Operation::Receipt(_) | Operation::Republish(_)),
         }
     }
 
@@ -135,8 +136,26 @@ impl Operation {
         }
     }
 
+    /// Returns the groups that will copy the operation's message from this group's log.
+    pub fn relay_targets(&self) -> impl Iterator<Item = InboxGroup> {
+        let targets = match self.without_exports() {
+            Operation::Accept { other_groups, .. } => other_groups.as_slice(),
+            Operation::Republish(republish) => match &republish.action {
+                RepublishAction::Publish { other_groups, .. } => other_groups.as_slice(),
+                RepublishAction::Export(_) => &[],
+            },
+            _ => &[],
+        };
+        targets.iter().map(|(group, _)| *group)
+    }
+
     pub(crate) fn for_each_message<'a>(&'a self, mut visit: impl FnMut(&'a Arc<Message>)) {
         match self.without_exports() {
+            Operation::Republish(republish) => {
+                if let RepublishAction::Publish { publish: Some(publish), .. } = &republish.action {
+                    visit(&publish.message);
+                }
+            }
             Operation::Publish(publish) => visit(&publish.message),
             Operation::Accept { publish, .. } => publish.iter().for_each(|one| visit(&one.message)),
             Operation::Send(_, _, direct) => visit(&direct.message),
@@ -175,8 +194,13 @@ impl Operation {
             }
             Operation::Progress(lines) => lines.iter().map(progress_bytes).sum(),
             Operation::Publish(publish) => publish_bytes(publish),
-            Operation::Accept { publish, other_groups, .. } => {
-                publish.iter().map(publish_bytes).chain(other_groups.iter().map(|(_, to)| recipients_bytes(to))).sum()
+            Operation::Accept { publish, other_groups, .. } => relayed_bytes(publish.as_ref(), other_groups),
+            Operation::Republish(republish) => {
+                let action = match &republish.action {
+                    RepublishAction::Export(exports) => exports.iter().map(Export::bytes).sum(),
+                    RepublishAction::Publish { publish, other_groups } => relayed_bytes(publish.as_ref(), other_groups),
+                };
+                FIXED_BYTES + republish.record.stream.len() + action
             }
             Operation::Send(client_id, _, direct) => client_id.as_str().len() + direct_bytes(direct),
             Operation::RequireReadChecks => 0,
@@ -243,6 +267,10 @@ fn progress_bytes(line: &Progress) -> usize {
 
 fn publish_bytes(publish: &Publish) -> usize {
     publish.publisher.as_ref().map_or(0, |(client_id, _)| client_id.as_str().len()) + recipients_bytes(&publish.to)
+}
+
+fn relayed_bytes(publish: Option<&Publish>, other_groups: &[(InboxGroup, Recipients)]) -> usize {
+    publish.map_or(0, publish_bytes) + other_groups.iter().map(|(_, to)| recipients_bytes(to)).sum::<usize>()
 }
 
 pub(crate) fn recipients_bytes(to: &Recipients) -> usize {

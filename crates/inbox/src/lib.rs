@@ -27,6 +27,7 @@ mod recipients;
 mod routes;
 mod search;
 mod search_execution;
+mod sequences;
 mod snapshot;
 mod spool;
 mod state;
@@ -37,8 +38,9 @@ mod will_ids;
 pub use abandoned::DEFAULT_QUEUE_BYTES;
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Exports, Import, InboxLimits, InboxMaintenance,
-    Ingest, IngestSource, OfflineSubscribe, Operation, Progress, Publish, Restore, RestoredDelivery, RestoredSession,
-    RetainedOffset, STEP_BYTES_MAX, Step, Subscription, SuspensionChange, Transfer, mark_suspended,
+    Ingest, IngestSource, OfflineSubscribe, Operation, Progress, Publish, Republish, RepublishAction, Restore,
+    RestoredDelivery, RestoredSession, RetainedOffset, STEP_BYTES_MAX, Step, Subscription, SuspensionChange, Transfer,
+    mark_suspended,
 };
 pub use contents::counted_bytes;
 pub use fill_report::{Fill, FillReport, QueueFill};
@@ -53,6 +55,7 @@ pub use recipients::{MemberChoice, Recipients};
 pub use search::{
     FoundSubscription, PersistentSession, SessionSearch, SessionSort, SubscriptionSearch, SubscriptionSort,
 };
+pub use sequences::RecordSequence;
 pub use snapshot::{Sections, Snapshot};
 pub use spool::coverage::{COVERAGE_FORMAT, COVERAGE_HEARTBEAT_MS, Coverage, CoverageChange, CoverageGap};
 pub use spool::pinned::{PinnedChange, ReceiptAction, ReceiptChange};

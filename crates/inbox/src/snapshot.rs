@@ -17,6 +17,7 @@ use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::RecentMap;
 use crate::recipients::Recipients;
+use crate::sequences::AppliedSequences;
 use crate::spool::{
     SpoolId, Spools,
     coverage::Coverage,
@@ -86,6 +87,8 @@ pub struct Snapshot {
     /// `Some` while pattern routes are on.
     #[serde(skip)]
     pub(crate) announcements: Option<Announcements>,
+    #[serde(skip)]
+    pub(crate) republished: AppliedSequences,
 }
 
 /// The data that storage format 7 and later formats add to a [`Snapshot`].
@@ -111,6 +114,7 @@ enum Section {
     Placements(BTreeMap<Arc<str>, Placement>),
     Announcements(Announcements),
     InitialLoads(BTreeMap<Arc<str>, u64>),
+    Republished(AppliedSequences),
 }
 
 impl Sections {
@@ -131,6 +135,7 @@ impl Sections {
                     | Section::Placements(_)
                     | Section::Announcements(_)
                     | Section::InitialLoads(_)
+                    | Section::Republished(_)
             ),
         })
     }
@@ -181,6 +186,9 @@ impl Snapshot {
         if !self.spools.initial_loads.is_empty() {
             sections.push(Section::InitialLoads(self.spools.initial_loads.clone()));
         }
+        if !self.republished.is_empty() {
+            sections.push(Section::Republished(self.republished.clone()));
+        }
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -207,6 +215,7 @@ impl Snapshot {
                 Section::Placements(placements) => self.spools.placements = placements,
                 Section::Announcements(announcements) => self.announcements = Some(announcements),
                 Section::InitialLoads(loads) => self.spools.initial_loads = loads,
+                Section::Republished(applied) => self.republished = applied,
             }
         }
         self

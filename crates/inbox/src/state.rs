@@ -163,6 +163,7 @@ impl InboxState {
             Operation::Import(attachment, import) => self.import(slot(attachment)?, import, place),
             Operation::Export(exports) => self.export(exports, place),
             Operation::Receipt(change) => self.change_receipts(change),
+            Operation::Republish(republish) => Some(self.republish(republish, place)),
             Operation::RequireReadChecks => {
                 self.stored.requires_read_checks = true;
                 Some(Outcome::Done)

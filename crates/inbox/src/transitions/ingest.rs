@@ -26,6 +26,12 @@ impl InboxState {
             .collect()
     }
 
+    /// Returns the offset after the last message that waits to be relayed to the group, or 0 if none waits.
+    #[must_use]
+    pub fn pending_relay_end(&self, target: InboxGroup) -> u64 {
+        self.stored.relays.get(&target).filter(|relay| relay.len() > 0).map_or(0, |relay| relay.next())
+    }
+
     pub(crate) fn ingest(&mut self, take: &Ingest, place: LogPosition) -> Outcome {
         match take.source {
             IngestSource::Group { group, from, until } => {

@@ -12,6 +12,7 @@ mod patterns;
 mod progress;
 mod publish;
 mod qos_0;
+mod republish;
 mod retained;
 mod shared;
 mod subscribe;

@@ -50,13 +50,22 @@ impl InboxState {
         }
         let is_new = inbox.awaiting_pubrel.insert(packet_id);
         let Some(publish) = publish.filter(|_| is_new) else { return Some(Outcome::Queued(EnqueueResult::default())) };
+        Some(Outcome::Queued(self.fan_out_and_relay(publish, others, place)))
+    }
+
+    pub(super) fn fan_out_and_relay(
+        &mut self,
+        publish: &Publish,
+        others: &[(InboxGroup, Recipients)],
+        place: LogPosition,
+    ) -> EnqueueResult {
         let queued = self.fan_out_or_orphan(publish, place, false);
         for (group, to) in others {
             let delivery = Delivery::new(&publish.message, place, self.stored.time);
             self.needed.add_reference(&delivery);
             self.stored.relays.entry(*group).or_default().push(delivery, (to.clone(), publish.id));
         }
-        Some(Outcome::Queued(queued))
+        queued
     }
 
     pub(crate) fn send(

@@ -12,6 +12,7 @@ mod pinned;
 mod properties;
 mod qos_0;
 mod questions;
+mod republish;
 mod resyncs;
 mod search;
 mod sessions;

@@ -9,7 +9,9 @@ use crate::{
     },
     replica::{Replica, partition::Partition},
 };
-use std::sync::Arc;
+use rollcall_types::InboxGroup;
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// A local replica of a partition, with its proposer and background tasks.
@@ -46,6 +48,8 @@ pub struct HostedInboxes {
     pub(crate) group: Group<Inboxes>,
     pub(crate) messages: Arc<MessageStore>,
     pub(crate) proposer: InboxProposer,
+    /// The offsets up to which other groups have copied this group's messages, as they told this node while it led.
+    pub(crate) relayed: watch::Sender<BTreeMap<InboxGroup, u64>>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
 }
@@ -66,6 +70,14 @@ impl HostedInboxes {
     #[must_use]
     pub fn messages(&self) -> &Arc<MessageStore> {
         &self.messages
+    }
+
+    /// Waits until the target has copied the messages that wait for it now. Only the leader learns of that, so the
+    /// caller must stop waiting when its term ends.
+    pub async fn wait_until_relayed(&self, target: InboxGroup) {
+        let end = self.replica().read().state.state.pending_relay_end(target);
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.relayed.subscribe().wait_for(|offsets| offsets.get(&target).copied().unwrap_or(0) >= end).await;
     }
 
     /// Stops the background tasks, then the Raft instance.

@@ -69,11 +69,7 @@ impl Proposal {
         }
         let mut targets = BTreeSet::new();
         if let Step::Batch(batch) = step {
-            for operation in &batch.operations {
-                if let Operation::Accept { other_groups, .. } = operation.without_exports() {
-                    targets.extend(other_groups.iter().map(|(group, _)| *group));
-                }
-            }
+            targets.extend(batch.operations.iter().flat_map(Operation::relay_targets));
         }
         let version = if step.needs_format_8() {
             NEWEST_INBOX_FORMAT_VERSION

@@ -111,6 +111,7 @@ async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Re
         group,
         messages,
         proposer,
+        relayed: tokio::sync::watch::Sender::default(),
         tasks: TaskTracker::new(),
         stop: CancellationToken::new(),
     });

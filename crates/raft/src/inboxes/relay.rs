@@ -68,7 +68,10 @@ impl GroupRelay<'_> {
             let offered = self.send_batch().await;
             let was_failing = std::mem::replace(&mut is_failing, offered.is_err());
             match offered {
-                Ok(Some(until)) => drop(self.target_offset.send_replace(until)),
+                Ok(Some(until)) => {
+                    self.target_offset.send_replace(until);
+                    self.hosted.relayed.send_modify(|offsets| *offsets.entry(self.target).or_default() = until);
+                }
                 Ok(None) => self.has_pending.notified().await,
                 Err(error) => {
                     if !was_failing {

@@ -12,7 +12,7 @@ use crate::{
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::InboxError;
-use rollcall_inbox::{Batch, Operation, Outcome, ReceiptAction, SpoolId, Step, StepOutcome};
+use rollcall_inbox::{Batch, Operation, Outcome, ReceiptAction, RepublishAction, SpoolId, Step, StepOutcome};
 use rollcall_types::{InboxGroup, OperationNumber, Owner};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -185,6 +185,10 @@ fn spool_records(operation: &Operation) -> impl Iterator<Item = (&SpoolId, u64)>
         Operation::Receipt(change) => match &change.action {
             ReceiptAction::Store { exports, .. } => exports.as_slice(),
             ReceiptAction::Release(_) => &[],
+        },
+        Operation::Republish(republish) => match &republish.action {
+            RepublishAction::Export(exports) => exports.as_slice(),
+            RepublishAction::Publish { .. } => &[],
         },
         _ => &[],
     };

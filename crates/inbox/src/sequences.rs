@@ -1,0 +1,144 @@
+//! Recognizes a record that a republish sink repeats, by its sequence number. These types are stored since format 8.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rollcall_types::LogIndex;
+use serde::{Deserialize, Serialize};
+
+use crate::spool::SpoolId;
+
+/// Deleted sinks leave their streams behind, so the one that was used least recently is evicted.
+const STREAMS_MAX: usize = 4_096;
+/// Ranges accumulate only behind a record that waits. The newest two generations are kept; evicting one can only cause
+/// duplicates.
+const GENERATION_RANGES_MAX: usize = 1 << 16;
+
+/// Identifies a record in a sink's spool. Every attempt to deliver the record has the same stream and number.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordSequence {
+    pub stream: Arc<str>,
+    pub number: u64,
+    /// All lower numbers have left the spool, so only a deposed leader can still send them.
+    pub removed_before: u64,
+}
+
+/// Maps the start of each range to its exclusive end.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Ranges(BTreeMap<u64, u64>);
+
+impl Ranges {
+    fn contains(&self, number: u64) -> bool {
+        self.0.range(..=number).next_back().is_some_and(|(_, end)| number < *end)
+    }
+
+    fn insert(&mut self, number: u64) {
+        let next = number.saturating_add(1);
+        let end = self.0.remove(&next).unwrap_or(next);
+        let adjacent = self.0.range(..number).next_back().filter(|(_, end)| **end == number);
+        self.0.insert(adjacent.map_or(number, |(start, _)| *start), end);
+    }
+
+    fn remove_before(&mut self, number: u64) {
+        while self.0.first_key_value().is_some_and(|(_, end)| *end <= number) {
+            self.0.pop_first();
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Stream {
+    removed_before: u64,
+    young: Ranges,
+    old: Ranges,
+    used_at: LogIndex,
+}
+
+impl Stream {
+    fn contains(&self, number: u64) -> bool {
+        number < self.removed_before || self.young.contains(number) || self.old.contains(number)
+    }
+}
+
+/// The records that a group has applied, by stream and by target: a spool, or `None` for the subscribers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct AppliedSequences(BTreeMap<(Arc<str>, Option<SpoolId>), Stream>);
+
+impl AppliedSequences {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn contains(&self, record: &RecordSequence, target: Option<&SpoolId>) -> bool {
+        self.0.get(&(record.stream.clone(), target.cloned())).is_some_and(|stream| stream.contains(record.number))
+    }
+
+    /// Returns false for a duplicate.
+    pub(crate) fn insert(&mut self, record: &RecordSequence, target: Option<&SpoolId>, index: LogIndex) -> bool {
+        let stream = self.0.entry((record.stream.clone(), target.cloned())).or_default();
+        if stream.contains(record.number) {
+            return false;
+        }
+        (stream.used_at, stream.removed_before) = (index, stream.removed_before.max(record.removed_before));
+        stream.young.remove_before(stream.removed_before);
+        stream.old.remove_before(stream.removed_before);
+        if stream.young.0.len() >= GENERATION_RANGES_MAX {
+            stream.old = std::mem::take(&mut stream.young);
+        }
+        stream.young.insert(record.number);
+        if self.0.len() > STREAMS_MAX
+            && let Some(idle) = self.0.iter().min_by_key(|(_, stream)| stream.used_at).map(|(key, _)| key.clone())
+        {
+            self.0.remove(&idle);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn insert(applied: &mut AppliedSequences, number: u64, removed_before: u64) -> bool {
+        applied.insert(&RecordSequence { stream: "s".into(), number, removed_before }, None, LogIndex(1))
+    }
+
+    fn range_count(applied: &AppliedSequences) -> usize {
+        applied.0.values().map(|stream| stream.young.0.len() + stream.old.0.len()).sum()
+    }
+
+    #[test]
+    fn numbers_in_any_order_are_applied_once_and_merge() {
+        let mut applied = AppliedSequences::default();
+        for number in [3, 1, 5, 2, 0, 4] {
+            assert_eq!([insert(&mut applied, number, 0), insert(&mut applied, number, 0)], [true, false]);
+        }
+        assert_eq!(range_count(&applied), 1);
+    }
+
+    #[test]
+    fn removed_records_take_no_space_and_stay_duplicates() {
+        let mut applied = AppliedSequences::default();
+        assert!(insert(&mut applied, 0, 0) && insert(&mut applied, 2, 0) && insert(&mut applied, 9, 5));
+        assert_eq!(range_count(&applied), 1);
+        assert_eq!([insert(&mut applied, 2, 0), insert(&mut applied, 5, 0)], [false, true]);
+    }
+
+    #[test]
+    fn an_eviction_never_hides_a_waiting_record() {
+        let (mut applied, count) = (AppliedSequences::default(), GENERATION_RANGES_MAX as u64 * 2 + 1);
+        assert!((1..=count).all(|half| insert(&mut applied, half * 2, 0)));
+        assert_eq!(range_count(&applied), GENERATION_RANGES_MAX + 1);
+        assert_eq!([1, 1, count * 2 - 2].map(|number| insert(&mut applied, number, 0)), [true, false, false]);
+    }
+
+    #[test]
+    fn the_least_recently_used_stream_is_evicted() {
+        let mut applied = AppliedSequences::default();
+        let record = |stream: usize| RecordSequence { stream: stream.to_string().into(), number: 0, removed_before: 0 };
+        for (stream, index) in (0..=STREAMS_MAX).rev().zip(1..) {
+            applied.insert(&record(stream), None, LogIndex(index));
+        }
+        assert_eq!([0, STREAMS_MAX].map(|stream| applied.contains(&record(stream), None)), [true, false]);
+    }
+}
