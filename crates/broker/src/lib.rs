@@ -119,7 +119,7 @@ pub use publish::{
     Publisher,
     export::SourceIdentity,
     point_to_point::PointToPoint,
-    republish::{AdmittedMessage, Republisher},
+    republish::{AdmittedMessage, Republisher, RoutedMessage},
     slow_subscribers::SlowSubscribers,
 };
 pub use reconcile::{ReconcileReport, Reconciler};

@@ -65,6 +65,7 @@ impl OwnerLinks for MeshOwnerLinks {
         client_id: &ClientId,
         epoch: Epoch,
         message: Arc<Message>,
+        id: Option<u64>,
     ) -> Result<bool, CallError> {
         let owner = self
             .node_id_by_name(node)
@@ -72,7 +73,7 @@ impl OwnerLinks for MeshOwnerLinks {
         let to_client =
             PointToPointRequest { client_id: client_id.as_str().to_owned(), epoch, message: Message::clone(&message) };
         // A QoS 0 message is never retried, so it needs no number for deduplication.
-        let number: Option<u64> = (message.qos > QoS::AtMostOnce).then(rand::random);
+        let number = id.or_else(|| (message.qos > QoS::AtMostOnce).then(rand::random));
         let asked_max = if number.is_some() { SEND_ATTEMPTS_MAX } else { 1 };
         let request = payload::encode_with_tail(&to_client, number.as_ref());
         let request = Bytes::from(request.map_err(|e| CallError::Refused(e.to_string()))?);

@@ -6,7 +6,7 @@ use rollcall_connectors::{
     mqtt::{Client, FilterHistory},
 };
 use rollcall_contracts::InboxLog as _;
-use rollcall_inbox::{Health, InboxMaintenance, Outcome, Query, Spool, SpoolChange, SpoolId, Spools};
+use rollcall_inbox::{Health, InboxMaintenance, Outcome, Query, RecordSequence, Spool, SpoolChange, SpoolId, Spools};
 use rollcall_raft::{AppliedPosition, HostedInboxes, SpoolPage, SpoolRead, read_spool};
 use rollcall_types::{EncodedRecord, InboxGroup, LogIndex};
 use std::{
@@ -72,6 +72,15 @@ impl GroupLeader {
 
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&Spools) -> T) -> T {
         look(self.hosted.replica().read().state.state.spools())
+    }
+
+    pub(crate) fn has_republished(&self, record: &RecordSequence) -> bool {
+        self.hosted.replica().read().state.state.has_republished(record)
+    }
+
+    /// Waits until the target has copied the group's committed messages. Never returns once the term is over.
+    pub(crate) async fn wait_until_relayed(&self, target: InboxGroup) {
+        self.hosted.wait_until_relayed(target).await;
     }
 
     /// Returns an empty spool with number 0 if there is none yet.

@@ -12,12 +12,17 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use rollcall_broker::{AdmittedMessage, PublishProgress, Republisher};
 use rollcall_contracts::{InboxLog as _, PresenceStore as _};
+use rollcall_inbox::RecordSequence;
 use rollcall_resources::integration::{
     BatchOutcome, CompiledSink, ConnectorError, RecordOutcome, Sink, SinkRecord, SinkTarget, VIA_PROPERTY,
 };
 use rollcall_session::PublishOutcome;
 use rollcall_types::{Message, Record};
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::{Instant, timeout};
 
 /// After this time a batch starts no further window, so that the sink loop can store its progress.
@@ -28,6 +33,7 @@ const POSTPONING_TIME_MAX: Duration = Duration::from_secs(3);
 const ADMISSION_TIME_MAX: Duration = Duration::from_millis(100);
 /// How far one window can take the spools of later sinks beyond their limits.
 const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
+const NOT_RETAINED: &str = "published, but not retained: a limit on retained messages is reached";
 
 struct RepublishSink {
     leader: GroupLeader,
@@ -36,6 +42,8 @@ struct RepublishSink {
     window: Window,
     waits: Waits,
     publish_times: PublishTimes,
+    /// A stream, and the sequence number before which its records have left the spools.
+    removed_before: (String, u64),
 }
 
 pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSink) -> Box<dyn Sink> {
@@ -53,6 +61,7 @@ pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSin
         window: Window::new(&limits, settings.published_filter().into_iter().collect()).with_short_waits(),
         waits: Waits::new(),
         publish_times: PublishTimes::default(),
+        removed_before: (String::new(), 0),
     })
 }
 
@@ -92,6 +101,9 @@ impl Progress<'_> {
         let batch = self.batch;
         self.outcome.records[position] = match verdict(outcome) {
             Verdict::Published => RecordOutcome::Delivered,
+            Verdict::Drop(_) if matches!(outcome, PublishOutcome::RetainedLimit) => {
+                RecordOutcome::Rejected(NOT_RETAINED.to_owned())
+            }
             Verdict::Drop(reason) => RecordOutcome::Rejected(reason.to_owned()),
             Verdict::Retry(reason) => {
                 self.failed.insert(batch[position].topic.as_str(), position);
@@ -136,10 +148,17 @@ async fn is_superseded(node: &Integration, times: &mut PublishTimes, record: &Re
 }
 
 impl RepublishSink {
+    /// Returns `None` if an earlier attempt has committed the record's message.
+    fn unpublished(&self, one: &SinkRecord) -> Option<RecordSequence> {
+        let removed_before = if self.removed_before.0 == *one.stream { self.removed_before.1 } else { 0 };
+        let sequence = RecordSequence { stream: one.stream.clone(), number: one.sequence, removed_before };
+        (!self.leader.has_republished(&sequence)).then_some(sequence)
+    }
+
     /// Admits the next records of the batch, at least one and at most a window.
     async fn admit(&mut self, publisher: &Republisher, progress: &mut Progress<'_>) -> Vec<(usize, AdmittedMessage)> {
         let (node, batch, started) = (&self.leader.node, progress.batch, Instant::now());
-        let (mut admitted, mut spool_bytes) = (Vec::new(), 0);
+        let (mut admitted, mut spool_bytes, mut point_to_point) = (Vec::new(), 0, 0);
         for (position, one) in batch.iter().enumerate().skip(progress.outcome.records.len()) {
             progress.outcome.records.push(RecordOutcome::Unsettled);
             if progress.follows_failure(position) {
@@ -160,15 +179,21 @@ impl RepublishSink {
                 progress.settle(position, PublishOutcome::OverQuota { retry_after_ms: 1 });
                 break;
             }
-            match publisher.admit(record).await {
+            let sequence = self.unpublished(one);
+            match publisher.admit(record, sequence).await {
                 Ok(message) => {
                     self.window.add(&one.record.message);
                     spool_bytes += message.spool_bytes();
+                    point_to_point += usize::from(message.is_point_to_point());
                     admitted.push((position, message));
                 }
                 Err(outcome) => progress.settle(position, outcome),
             }
-            if !self.window.is_open() || spool_bytes >= UNCOUNTED_BYTES_MAX || started.elapsed() >= ADMISSION_TIME_MAX {
+            if !self.window.is_open()
+                || point_to_point >= Republisher::POINT_TO_POINT_MAX
+                || spool_bytes >= UNCOUNTED_BYTES_MAX
+                || started.elapsed() >= ADMISSION_TIME_MAX
+            {
                 break;
             }
         }
@@ -176,32 +201,51 @@ impl RepublishSink {
     }
 }
 
-async fn dispatch(publisher: &Republisher, admitted: Vec<(usize, AdmittedMessage)>, progress: &mut Progress<'_>) {
-    let (mut positions, mut outcomes) = (Vec::new(), Vec::new());
+fn is_accepted(outcome: &PublishOutcome) -> bool {
+    matches!(outcome, PublishOutcome::Accepted { .. })
+}
+
+async fn dispatch(
+    leader: &GroupLeader,
+    publisher: &Republisher,
+    admitted: Vec<(usize, AdmittedMessage)>,
+    progress: &mut Progress<'_>,
+) {
+    let mut dispatches = Vec::new();
     for (position, message) in admitted {
         if progress.follows_failure(position) {
             continue;
         }
         match publisher.dispatch(message).await {
-            PublishProgress::Complete(outcome) if !matches!(outcome, PublishOutcome::Accepted { .. }) => {
-                progress.settle(position, outcome);
-            }
-            dispatched => {
-                positions.push(position);
-                outcomes.push(dispatched.outcome());
-            }
+            (PublishProgress::Complete(outcome), _) if !is_accepted(&outcome) => progress.settle(position, outcome),
+            (dispatched, routed) => dispatches.push(async move { (position, routed, dispatched.outcome().await) }),
         }
     }
-    let outcomes = join_all(outcomes).await;
-    for (position, outcome) in positions.into_iter().zip(outcomes) {
+    let (mut commits, mut groups) = (Vec::new(), BTreeSet::new());
+    for (position, routed, outcome) in join_all(dispatches).await {
+        if !is_accepted(&outcome) {
+            progress.settle(position, outcome);
+        } else if !progress.follows_failure(position) {
+            groups.extend(routed.inbox_groups());
+            let committed = publisher.commit(routed, leader.group);
+            commits.push(async move { (position, committed.await) });
+        }
+    }
+    for (position, outcome) in join_all(commits).await {
         progress.settle(position, outcome);
     }
+    // The window sees only the messages that are in the inboxes, so those in transit could overflow them.
+    join_all(groups.into_iter().map(|group| leader.wait_until_relayed(group))).await;
 }
 
 #[async_trait]
 impl Sink for RepublishSink {
     async fn check(&mut self) -> Result<(), ConnectorError> {
         Ok(())
+    }
+
+    fn set_removed_before(&mut self, stream: &str, sequence: u64) {
+        self.removed_before = (stream.to_owned(), sequence);
     }
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
@@ -227,7 +271,7 @@ impl Sink for RepublishSink {
             }
             self.leader.stop_if_deposed().await;
             let admitted = self.admit(&publisher, &mut progress).await;
-            dispatch(&publisher, admitted, &mut progress).await;
+            dispatch(&self.leader, &publisher, admitted, &mut progress).await;
             if started.elapsed() >= BATCH_TIME_MAX {
                 break;
             }

@@ -6,6 +6,7 @@ mod forwarded;
 pub(crate) mod outcome;
 pub(crate) mod publisher_queues;
 mod recent_wills;
+pub(crate) mod republished;
 pub(crate) mod shared;
 
 use crate::{
@@ -20,6 +21,7 @@ use crate::{
     delivery::{
         publisher_queues::PublisherQueues,
         recent_wills::{RecentWills, Recipient},
+        republished::{RecentDeliveries, is_republished},
     },
     inboxes::Inboxes,
     metrics::{DropReason, Metrics},
@@ -81,6 +83,7 @@ pub struct LocalDelivery {
     inboxes: Arc<Inboxes>,
     traces: Arc<TraceLog>,
     recent_wills: Mutex<RecentWills>,
+    republished: Mutex<RecentDeliveries>,
     /// The memory of messages queued for offline or slow clients.
     pub(crate) memory: Arc<QueueMemory>,
     /// The session numbers of subscribers that missed events and have not been notified yet.
@@ -104,6 +107,7 @@ impl LocalDelivery {
             inboxes: inboxes.clone(),
             traces: resources.traces.clone(),
             recent_wills: Mutex::default(),
+            republished: Mutex::default(),
             memory: Arc::default(),
             missed_events: Mutex::default(),
         })
@@ -170,6 +174,47 @@ impl LocalDelivery {
     }
 
     fn deliver_matches(
+        &self,
+        message: &Arc<Message>,
+        matches: Matches,
+        part: &NodeDelivery,
+        slow: &mut Backpressure,
+    ) -> DeliverySummary {
+        if is_republished(part) {
+            self.deliver_once(message, matches, part, slow)
+        } else {
+            self.deliver_all(message, matches, part, slow)
+        }
+    }
+
+    /// Skips the subscriptions that have an earlier copy of a republished message.
+    #[inline(never)]
+    fn deliver_once(
+        &self,
+        message: &Arc<Message>,
+        mut matches: Matches,
+        part: &NodeDelivery,
+        slow: &mut Backpressure,
+    ) -> DeliverySummary {
+        // The lock is held until the message is queued, because two leaders may send it concurrently.
+        let mut recent = self.republished.lock();
+        let is_new = |one: &MatchedSession| !recent.contains(part.id, one.group.as_deref());
+        matches.sessions.retain(|one| is_new(one));
+        matches.undecided.retain(|(one, _)| is_new(one));
+        let all = matches.sessions.iter().chain(matches.undecided.iter().map(|(one, _)| one));
+        let direct = all.filter(|one| !one.session.reads_from_inbox(one.qos));
+        let offered: BTreeSet<_> = direct.map(|one| one.group.clone()).collect();
+        let mut summary = self.deliver_all(message, matches, part, slow);
+        summary.unserved.retain(|shared| !recent.contains(part.id, Some(shared)));
+        for shared in offered {
+            if shared.as_ref().map_or(!slow.is_rejected, |shared| !summary.unserved.contains(shared)) {
+                recent.insert(part.id, shared.as_deref());
+            }
+        }
+        summary
+    }
+
+    fn deliver_all(
         &self,
         message: &Arc<Message>,
         matches: Matches,

@@ -393,16 +393,18 @@ impl Exporter {
         Operation::Export(Box::new(Exports { exports: planned.exports.clone(), publisher, accept }))
     }
 
-    /// Proposes the records. Those that the publisher does not wait for are skipped if the group's queue is full.
+    /// Returns `None` to skip records that the publisher does not wait for, if the group's queue is full.
+    fn log_for(&self, planned: &PlannedExports) -> Option<&dyn InboxLog> {
+        self.log.as_deref().filter(|log| planned.is_required() || log.wait_for_capacity(planned.group).is_none())
+    }
+
     fn propose_to_group(
         &self,
         planned: &PlannedExports,
         incarnation: Incarnation,
         publisher: Option<(ClientId, Epoch)>,
     ) -> Option<PendingOutcome> {
-        let log =
-            self.log.as_ref().filter(|log| planned.is_required() || log.wait_for_capacity(planned.group).is_none())?;
-        Some(log.propose(planned.group, incarnation, self.operation(planned, publisher, None)))
+        Some(self.log_for(planned)?.propose(planned.group, incarnation, self.operation(planned, publisher, None)))
     }
 
     /// Stores the records of an event that only this node knows, without waiting.

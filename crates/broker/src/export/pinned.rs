@@ -3,7 +3,7 @@
 use super::{Exporter, PlannedExports};
 use futures_util::future::join_all;
 use rollcall_contracts::PendingOutcome;
-use rollcall_inbox::{Export, Outcome, SpoolId};
+use rollcall_inbox::{Export, Operation, Outcome, RecordSequence, Republish, RepublishAction, SpoolId};
 use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation};
 use std::{collections::BTreeSet, iter::once, sync::Arc};
 
@@ -84,7 +84,28 @@ impl Exporter {
     ) -> Option<PendingOutcome> {
         match self.split(planned) {
             None => self.propose_to_group(planned, incarnation, publisher),
-            Some((own, others)) => Some(self.propose_parts(once(&own).chain(&others), incarnation, publisher)),
+            Some((own, others)) => Some(propose_parts(once(&own).chain(&others), |part| {
+                self.propose_to_group(part, incarnation, publisher.clone())
+            })),
+        }
+    }
+
+    /// Like [`Self::propose`], but a spool ignores the records if an earlier attempt to republish has stored them.
+    pub(crate) fn propose_republished(
+        &self,
+        planned: &PlannedExports,
+        incarnation: Incarnation,
+        record: &RecordSequence,
+    ) -> PendingOutcome {
+        let propose = |part: &PlannedExports| {
+            let log = self.log_for(part)?;
+            self.charge(part);
+            let republish = Republish { record: record.clone(), action: RepublishAction::Export(part.exports.clone()) };
+            Some(log.propose(part.group, incarnation, Operation::Republish(Box::new(republish))))
+        };
+        match self.split(planned) {
+            None => propose_parts(once(planned), propose),
+            Some((own, others)) => propose_parts(once(&own).chain(&others), propose),
         }
     }
 
@@ -93,26 +114,18 @@ impl Exporter {
         let operation = self.operation(&PlannedExports { group, exports: Vec::new() }, None, None);
         Some(self.log.as_ref()?.propose(group, incarnation, operation))
     }
+}
 
-    /// The outcome is `Done` once every sink has its records.
-    fn propose_parts<'a>(
-        &self,
-        parts: impl Iterator<Item = &'a PlannedExports>,
-        incarnation: Incarnation,
-        publisher: Option<(ClientId, Epoch)>,
-    ) -> PendingOutcome {
-        let propose = |part: &PlannedExports| {
-            self.propose_to_group(part, incarnation, publisher.clone()).filter(|_| part.is_required())
-        };
-        let outcomes = join_all(parts.filter(|part| !part.exports.is_empty()).filter_map(propose));
-        Box::pin(async move {
-            outcomes
-                .await
-                .into_iter()
-                .find(|outcome| !matches!(outcome, Ok(Outcome::Done)))
-                .unwrap_or(Ok(Outcome::Done))
-        })
-    }
+/// The outcome is `Done` once every sink has its records.
+fn propose_parts<'a>(
+    parts: impl Iterator<Item = &'a PlannedExports>,
+    propose: impl Fn(&PlannedExports) -> Option<PendingOutcome>,
+) -> PendingOutcome {
+    let propose = |part: &PlannedExports| propose(part).filter(|_| part.is_required());
+    let outcomes = join_all(parts.filter(|part| !part.exports.is_empty()).filter_map(propose));
+    Box::pin(async move {
+        outcomes.await.into_iter().find(|outcome| !matches!(outcome, Ok(Outcome::Done))).unwrap_or(Ok(Outcome::Done))
+    })
 }
 
 /// Sinks share a record, because a copy for each could exceed the size of a proposal.

@@ -60,7 +60,7 @@ impl Publisher {
         }
         self.metrics.record_received(message);
         let origin =
-            SourceOrigin { incarnation, client_id: from.client_id.clone(), retained_version, has_retained: false };
+            SourceOrigin { incarnation, client_id: from.client_id.clone(), retained_version, republished: None };
         let sender = Sender { account: &from.account, address: None, id: None, source: Some(&from.endpoint) };
         self.enrich(&origin, &sender, message, true)
     }
@@ -134,7 +134,11 @@ impl Publisher {
         let (planned, incarnation) = (from.exports()?, from.incarnation());
         // A later connection resends QoS 1 and 2 messages, so the late copy of an earlier connection is refused.
         let publisher = from.connection_id().filter(|_| qos > QoS::AtMostOnce && planned.is_required());
-        let proposed = self.exporter.propose(planned, incarnation, publisher).filter(|_| planned.is_required())?;
+        let proposed = match from.republished() {
+            Some(republished) => Some(self.exporter.propose_republished(planned, incarnation, &republished.record)),
+            None => self.exporter.propose(planned, incarnation, publisher),
+        };
+        let proposed = proposed.filter(|_| planned.is_required())?;
         let lease = self.lease.clone();
         Some(proposed.map(move |outcome| match outcome {
             Ok(Outcome::Done) => require_lease_for(qos, &*lease, incarnation),

@@ -33,6 +33,11 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// The inbox groups that have subscribers for a message, with the recipients in each.
 pub(crate) type TargetGroups = Vec<(InboxGroup, Recipients)>;
 
+/// Removes one group from the targets, and returns its recipients.
+pub(super) fn take_recipients(targets: &mut TargetGroups, of: InboxGroup) -> Recipients {
+    targets.iter().position(|(group, _)| *group == of).map(|own| targets.remove(own).1).unwrap_or_default()
+}
+
 /// Commits published messages to the inbox groups.
 pub(crate) struct InboxWriter {
     metrics: Arc<Metrics>,
@@ -126,8 +131,7 @@ impl InboxWriter {
     ) -> PublishProgress {
         let Some(link) = from.session.inbox.as_deref() else { return direct };
         let publish = (!other_groups.is_empty()).then(|| {
-            let own = other_groups.iter().position(|(group, _)| *group == link.group.id);
-            let to = own.map(|own| other_groups.remove(own).1).unwrap_or_default();
+            let to = take_recipients(&mut other_groups, link.group.id);
             Publish { message: message.clone(), publisher: Some((from.client_id.clone(), from.epoch)), id, to }
         });
         let now = self.lease.now();

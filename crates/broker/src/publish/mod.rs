@@ -23,9 +23,9 @@ pub(crate) mod republish;
 mod route;
 mod sender_texts;
 pub(crate) mod slow_subscribers;
+mod stable_plan;
 mod unmatched;
 mod unrouted;
-mod will_plan;
 
 use crate::{
     batch,
@@ -89,7 +89,7 @@ pub struct Publisher {
     point_to_point: Arc<PointToPoint>,
     pub(crate) locator: Arc<Locator>,
     /// Starts at a random value, so that the message ids of different nodes do not collide. It stays below the ids
-    /// of wills.
+    /// of wills and republished messages.
     next_message_id: AtomicU64,
     /// Keeps the MQTT 3 publishers that wait for rate limit quota in arrival order.
     rate_waiters: tokio::sync::Mutex<()>,
@@ -292,7 +292,7 @@ impl Publisher {
         message: &Arc<Message>,
         acknowledged: bool,
     ) -> PublishProgress {
-        let must_retain = message.retain && !from.has_retained();
+        let must_retain = message.retain && from.republished().is_none();
         if target_client(&message.topic).is_some() || (must_retain && acknowledged) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
@@ -324,16 +324,17 @@ impl Publisher {
         }
         let mut slow = Backpressure::default();
         let guard = from.connection().and_then(|connection| connection.will_guard());
+        let id = from.republished_id(message.qos);
         let sent = match target_client(&message.topic) {
             None => None,
-            Some(client) => match self.point_to_point.send_to_client(client, message, guard, &mut slow).await {
+            Some(client) => match self.point_to_point.send_to_client(client, message, id, guard, &mut slow).await {
                 PublishOutcome::Accepted { .. } => Some(true),
                 PublishOutcome::NoReceiver => Some(false),
                 verdict => return PublishProgress::Complete(verdict),
             },
         };
         if message.retain
-            && !from.has_retained()
+            && from.republished().is_none()
             && delayed.is_none()
             && let Err(verdict) = self.retained.store_message(message, from.client_id()).await
         {

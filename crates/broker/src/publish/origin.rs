@@ -1,10 +1,15 @@
 //! The information about a publisher that the publish path needs after authorization.
 
-use crate::{client_session::backpressure::source_hash, connection::Connection, export::PlannedExports};
+use crate::{
+    client_session::backpressure::source_hash, connection::Connection, delivery::republished::message_id,
+    export::PlannedExports, inboxes::pending_writes::PendingWrite,
+};
+use parking_lot::Mutex;
 use rollcall_contracts::Account;
+use rollcall_inbox::{Recipients, RecordSequence};
 use rollcall_routing::hash_of_client;
 use rollcall_session::Receipt;
-use rollcall_types::{ClientId, Epoch, Incarnation, MessageId, RetainedVersion};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageId, QoS, RetainedVersion};
 use std::{net::IpAddr, num::NonZeroU16, sync::Arc};
 
 /// The publisher of a message, with or without an MQTT connection.
@@ -37,9 +42,14 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Returns true if the publisher has already stored its retained message.
-    fn has_retained(&self) -> bool {
-        false
+    /// Returns the record of a republish sink. Such a sink has already stored its retained message.
+    fn republished(&self) -> Option<&Republished> {
+        None
+    }
+
+    /// Returns the deduplication id of a republished QoS 2 message.
+    fn republished_id(&self, qos: QoS) -> Option<u64> {
+        self.republished().filter(|_| qos == QoS::ExactlyOnce).map(|one| message_id(&one.record))
     }
 
     /// Returns the hash of the client id, for shared subscriptions that choose a member by publisher.
@@ -117,7 +127,20 @@ pub(crate) struct SourceOrigin {
     pub(crate) incarnation: Incarnation,
     pub(crate) client_id: ClientId,
     pub(crate) retained_version: Option<RetainedVersion>,
-    pub(crate) has_retained: bool,
+    pub(crate) republished: Option<Arc<Republished>>,
+}
+
+/// One attempt to republish a record.
+pub(crate) struct Republished {
+    pub(crate) record: RecordSequence,
+    /// Routing leaves a QoS 2 message for inboxes here, because its sink commits it after all other deliveries.
+    pub(crate) inbox_write: Mutex<Option<InboxWrite>>,
+}
+
+pub(crate) struct InboxWrite {
+    pub(crate) message: Arc<Message>,
+    pub(crate) groups: Vec<(InboxGroup, Recipients)>,
+    pub(crate) pending: PendingWrite,
 }
 
 impl Origin for SourceOrigin {
@@ -141,8 +164,8 @@ impl Origin for SourceOrigin {
         self.retained_version
     }
 
-    fn has_retained(&self) -> bool {
-        self.has_retained
+    fn republished(&self) -> Option<&Republished> {
+        self.republished.as_deref()
     }
 }
 
@@ -175,8 +198,8 @@ impl<O: Origin> Origin for Exporting<O> {
         self.0.retained_version()
     }
 
-    fn has_retained(&self) -> bool {
-        self.0.has_retained()
+    fn republished(&self) -> Option<&Republished> {
+        self.0.republished()
     }
 
     fn packet_id_to_record(&self) -> Option<NonZeroU16> {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
 /// message after a lost response.
-const DEDUPLICATION_WINDOW: usize = 64;
+pub(super) const DEDUPLICATION_WINDOW: usize = 64;
 
 /// Sends a message to one client, on any node.
 pub struct PointToPoint {
@@ -46,6 +46,7 @@ impl PointToPoint {
         &self,
         client: &str,
         message: &Arc<Message>,
+        id: Option<u64>,
         will_guard: Option<Arc<dyn WillGuard>>,
         slow: &mut Backpressure,
     ) -> PublishOutcome {
@@ -53,7 +54,7 @@ impl PointToPoint {
         let Ok(status) = self.store.status(client_id.clone()).await else { return self.unreachable() };
         let (true, Some(epoch)) = (status.online, status.epoch) else { return self.no_receiver() };
         let here = self.connection_of_epoch(&client_id, epoch);
-        if let Some(connection) = here.filter(|connection| self.queue_to(connection, message, slow)) {
+        if let Some(connection) = here.filter(|connection| self.queue_once(connection, message, id, slow)) {
             return if wait_for_commit(&connection, message).await {
                 PublishOutcome::Accepted { matched: true }
             } else {
@@ -73,7 +74,7 @@ impl PointToPoint {
                 return self.unreachable();
             }
         }
-        match owners.deliver_to_owner(&node, &client_id, epoch, message.clone()).await {
+        match owners.deliver_to_owner(&node, &client_id, epoch, message.clone(), id).await {
             Ok(true) => PublishOutcome::Accepted { matched: true },
             Ok(false) => self.no_receiver(),
             Err(error) => {
@@ -100,11 +101,18 @@ impl PointToPoint {
         number: Option<u64>,
     ) -> bool {
         let Some(connection) = self.connection_of_epoch(client_id, epoch) else { return false };
-        self.queue_once(&connection, message, number) && wait_for_commit(&connection, message).await
+        self.queue_once(&connection, message, number, &mut Backpressure::default())
+            && wait_for_commit(&connection, message).await
     }
 
-    fn queue_once(&self, connection: &Connection, message: &Arc<Message>, number: Option<u64>) -> bool {
-        let take = || self.queue_to(connection, message, &mut Backpressure::default());
+    fn queue_once(
+        &self,
+        connection: &Connection,
+        message: &Arc<Message>,
+        number: Option<u64>,
+        slow: &mut Backpressure,
+    ) -> bool {
+        let mut take = || self.queue_to(connection, message, slow);
         let Some(number) = number else { return take() };
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
         let mut taken = connection.recent_message_ids.lock();

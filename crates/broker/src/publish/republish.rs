@@ -1,17 +1,29 @@
-//! The entry point for republish sinks. It has two steps, so that the retained messages of many publishes share a commit.
+//! The entry point for republish sinks. Many messages take each of its steps together, so that they share commits.
+//!
+//! A QoS 2 message first goes to the spools and to the sessions without an inbox, which ignore a second copy. It is then
+//! committed in its sink's group with its sequence number, and the other groups copy it from there.
 
 use crate::{
-    delivery::outcome::PublishProgress,
+    delivery::{outcome::PublishProgress, republished::message_id},
     export::{IfFull, PlannedExports, chains::Hop},
-    publish::{Publisher, export::INLINE_RULE_BYTES_MAX, origin::SourceOrigin},
+    permissions::target_client,
+    publish::{
+        Publisher,
+        export::INLINE_RULE_BYTES_MAX,
+        inbox_writer::take_recipients,
+        origin::{InboxWrite, Republished, SourceOrigin},
+        point_to_point::DEDUPLICATION_WINDOW,
+    },
 };
-use futures_util::future::{BoxFuture, FutureExt as _, ready};
+use futures_util::future::{BoxFuture, FutureExt as _, OptionFuture, ready};
+use parking_lot::Mutex;
 use rollcall_contracts::{Account, Role};
-use rollcall_inbox::counted_bytes;
+use rollcall_inbox::{Operation, Outcome, Publish, RecordSequence, Republish, RepublishAction, counted_bytes};
 use rollcall_session::PublishOutcome;
 use rollcall_types::{ClientId, InboxGroup, QoS, QueuePolicy, Record};
 use std::sync::Arc;
 
+const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 const UNAVAILABLE: PublishOutcome = PublishOutcome::Unavailable { may_have_happened: false };
 
 /// Publishes for one sink, during one incarnation of this node. Policies do not apply.
@@ -25,16 +37,28 @@ pub struct Republisher {
 /// A message that has passed steps 2 and 3 of the publish path.
 pub struct AdmittedMessage {
     record: Record,
+    /// `None` if an earlier attempt has committed the message.
+    sequence: Option<RecordSequence>,
     planned: PlannedExports,
     retained: BoxFuture<'static, Result<(), PublishOutcome>>,
 }
 
+/// A message that is on its way to all recipients, except for inboxes at QoS 2.
+#[derive(Default)]
+pub struct RoutedMessage {
+    uncommitted: Option<Arc<Republished>>,
+    exceeds_retained_limit: bool,
+}
+
 impl Republisher {
+    /// The number of point-to-point messages that may be in flight, so that their recipient recognizes a second copy.
+    pub const POINT_TO_POINT_MAX: usize = DEDUPLICATION_WINDOW / 4;
+
     /// Returns `None` while this node does not serve.
     #[must_use]
     pub fn new(publisher: &Arc<Publisher>, sink: &Arc<str>, skips_rules: bool) -> Option<Self> {
         let (incarnation, client_id) = (publisher.lease.serving()?, ClientId::new(&format!("$sink/{sink}")).ok()?);
-        let origin = SourceOrigin { incarnation, client_id, retained_version: None, has_retained: true };
+        let origin = SourceOrigin { incarnation, client_id, retained_version: None, republished: None };
         Some(Republisher { publisher: publisher.clone(), origin, sink: sink.clone(), skips_rules })
     }
 
@@ -44,7 +68,14 @@ impl Republisher {
     }
 
     /// Applies the rules, which see the record's publisher, and starts to store a retained message.
-    pub async fn admit(&self, mut record: Record) -> Result<AdmittedMessage, PublishOutcome> {
+    ///
+    /// Without `sequence`, the message is only retained. That is for one that is already committed, whose retained copy a
+    /// repeated earlier message may have replaced.
+    pub async fn admit(
+        &self,
+        mut record: Record,
+        sequence: Option<RecordSequence>,
+    ) -> Result<AdmittedMessage, PublishOutcome> {
         let publisher = &self.publisher;
         if !publisher.lease.may_serve(self.origin.incarnation) {
             return Err(UNAVAILABLE);
@@ -53,13 +84,16 @@ impl Republisher {
         let (id, account) = (publisher.enricher.next_id(), Account::new(&*record.username, Role::Client));
         let message = publisher.enricher.enrich(&record.client_id, &account, &record.message, Some(id)).into_owned();
         let record = Record { id, message, ..record };
-        let planned = self.plan(hop, &record).await?;
+        let planned = match sequence.is_some() && !self.skips_rules && publisher.exporter.wants(&record.message.topic) {
+            true => self.plan(hop, &record).await?,
+            false => PlannedExports { group: InboxGroup(0), exports: Vec::new() },
+        };
         if !record.message.retain {
-            return Ok(AdmittedMessage { record, planned, retained: ready(Ok(())).boxed() });
+            return Ok(AdmittedMessage { record, sequence, planned, retained: ready(Ok(())).boxed() });
         }
         let (store, message, from) =
             (publisher.retained.clone(), record.message.clone(), self.origin.client_id.clone());
-        let may_reject = self.queues_reject() && message.qos > QoS::AtMostOnce;
+        let may_reject = sequence.is_some() && self.queues_reject() && message.qos > QoS::AtMostOnce;
         if may_reject && publisher.queue_check.is_any_full(&from, &message).await.ok_or(UNAVAILABLE)? {
             return Err(PublishOutcome::QueueFull { may_have_happened: false });
         }
@@ -68,14 +102,11 @@ impl Republisher {
         if let Some(result) = (&mut retained).now_or_never() {
             retained = ready(result).boxed();
         }
-        Ok(AdmittedMessage { record, planned, retained })
+        Ok(AdmittedMessage { record, sequence, planned, retained })
     }
 
     async fn plan(&self, hop: Hop, record: &Record) -> Result<PlannedExports, PublishOutcome> {
         let (exporter, message) = (&self.publisher.exporter, &record.message);
-        if self.skips_rules || !exporter.wants(&message.topic) {
-            return Ok(PlannedExports { group: InboxGroup(0), exports: Vec::new() });
-        }
         let if_full = if message.qos == QoS::AtMostOnce { IfFull::Drop } else { IfFull::Reject };
         let work = exporter.rule_cost(&message.topic) * counted_bytes(message) as usize;
         let (exporter, record) = (exporter.clone(), record.clone());
@@ -87,22 +118,65 @@ impl Republisher {
     }
 
     /// Routes the message once it is retained. No later message can overtake it after the return.
-    pub async fn dispatch(&self, admitted: AdmittedMessage) -> PublishProgress {
-        let AdmittedMessage { record, planned, retained } = admitted;
-        if let Err(outcome) = retained.await {
-            return PublishProgress::Complete(outcome);
+    pub async fn dispatch(&self, admitted: AdmittedMessage) -> (PublishProgress, RoutedMessage) {
+        let AdmittedMessage { record: Record { id, message, .. }, sequence, planned, retained } = admitted;
+        let mut routed = RoutedMessage::default();
+        match retained.await {
+            Ok(()) => {}
+            // The store may never accept it, but the current subscribers can still get the message.
+            Err(PublishOutcome::RetainedLimit) => routed.exceeds_retained_limit = true,
+            Err(outcome) => return (PublishProgress::Complete(outcome), routed),
         }
-        self.publisher.metrics.record_received(&record.message);
-        let mut progress =
-            self.publisher.continue_with(&self.origin, Some(planned), (record.id, &record.message), true);
+        let Some(record) = sequence else { return (PublishProgress::Complete(ACCEPTED), routed) };
+        let republished = Arc::new(Republished { record, inbox_write: Mutex::new(None) });
+        routed.uncommitted = (message.qos == QoS::ExactlyOnce).then(|| republished.clone());
+        self.publisher.metrics.record_received(&message);
+        let origin = SourceOrigin { republished: Some(republished), ..self.origin.clone() };
+        let mut progress = self.publisher.continue_with(&origin, Some(planned), (id, &message), true);
         while let PublishProgress::Preparing(step) = progress {
             progress = step.await;
         }
-        progress
+        (progress, routed)
+    }
+
+    /// Finishes a message whose dispatch has succeeded. At QoS 2, this at once proposes it to its sink's `group`.
+    pub fn commit(&self, routed: RoutedMessage, group: InboxGroup) -> impl Future<Output = PublishOutcome> + use<> {
+        let success = if routed.exceeds_retained_limit { PublishOutcome::RetainedLimit } else { ACCEPTED };
+        let proposed = routed.uncommitted.zip(self.publisher.inboxes.log.as_ref()).map(|(republished, log)| {
+            let record = republished.record.clone();
+            let (publish, other_groups, _pending) = match republished.inbox_write.lock().take() {
+                Some(InboxWrite { message, mut groups, pending }) => {
+                    let (id, to) = (message_id(&record), take_recipients(&mut groups, group));
+                    (Some(Publish { message, publisher: None, id, to }), groups, Some(pending))
+                }
+                None => (None, Vec::new(), None),
+            };
+            let republish = Republish { record, action: RepublishAction::Publish { publish, other_groups } };
+            log.propose(group, self.origin.incarnation, Operation::Republish(Box::new(republish)))
+        });
+        OptionFuture::from(proposed).map(move |outcome| match outcome {
+            None | Some(Ok(Outcome::Queued(_))) => success,
+            Some(_) => PublishOutcome::Failed,
+        })
+    }
+}
+
+impl RoutedMessage {
+    /// Returns the inbox groups that get the message through its commit.
+    #[must_use]
+    pub fn inbox_groups(&self) -> Vec<InboxGroup> {
+        let Some(republished) = &self.uncommitted else { return Vec::new() };
+        republished.inbox_write.lock().iter().flat_map(|write| &write.groups).map(|(group, _)| *group).collect()
     }
 }
 
 impl AdmittedMessage {
+    /// Returns true if it counts toward [`Republisher::POINT_TO_POINT_MAX`].
+    #[must_use]
+    pub fn is_point_to_point(&self) -> bool {
+        self.record.message.qos == QoS::ExactlyOnce && target_client(&self.record.message.topic).is_some()
+    }
+
     /// Returns what its records will add to the spools, which do not count them before the dispatch.
     #[must_use]
     pub fn spool_bytes(&self) -> usize {

@@ -14,18 +14,21 @@ use crate::{
     },
     publish::{
         Publisher,
-        origin::Origin,
+        origin::{InboxWrite, Origin},
+        stable_plan::with_shared_destinations,
         unmatched::{accept_after_responses, is_match_reported, record_match, record_match_later},
         unrouted::{Turn, Unrouted},
-        will_plan::with_shared_destinations,
     },
 };
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, OptionFuture},
+};
 use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks, mutants::Mutant};
 use rollcall_inbox::is_will_id;
-use rollcall_routing::PatternMatch;
+use rollcall_routing::{PatternMatch, Strategy};
 use rollcall_session::PublishOutcome;
-use rollcall_types::{Incarnation, Message, QoS, QueuePolicy};
+use rollcall_types::{ClientId, Incarnation, Message, QoS, QueuePolicy};
 use std::{
     cell::Cell,
     pin::Pin,
@@ -105,12 +108,21 @@ impl Publisher {
         };
         let mut spread =
             self.peers.plan_narrowed_fan_out(&message.topic, message.qos, from.client_hash(), fields, &narrow)?;
-        if from.will_id().is_some_and(is_will_id) {
-            let stable = self.peers.plan_event_fan_out(&message.topic, from.client_id(), fields);
+        if let Some(key) = self.affinity_key(from, message.qos) {
+            let stable = self.peers.plan_event_fan_out(&message.topic, &key, fields);
             spread = with_shared_destinations(spread, stable, from.client_hash());
         }
         let spread = spread.with_tentative(follows_pattern.get() && is_match_reported(from, message.qos));
         if_complete(fields, spread).map(|spread| self.route_as_planned(from, fields, spread, turn))
+    }
+
+    /// Returns what chooses the members of shared subscriptions, if another node may repeat the message.
+    fn affinity_key<O: Origin>(&self, from: &O, qos: QoS) -> Option<ClientId> {
+        match from.republished_id(qos) {
+            Some(_) if self.config.shared_strategy == Strategy::HashOfClient => Some(from.client_id().clone()),
+            Some(id) => ClientId::new(&id.to_string()).ok(),
+            None => from.will_id().is_some_and(is_will_id).then(|| from.client_id().clone()),
+        }
     }
 
     /// Returns a future if a recipient's node may still deliver the will of the publisher's previous connection.
@@ -158,7 +170,8 @@ impl Publisher {
         }
         if message.qos == QoS::ExactlyOnce {
             let next_id = || self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1);
-            spread = spread.with_message_id(from.will_id().filter(|id| is_will_id(*id)).unwrap_or_else(next_id));
+            let stable_id = from.will_id().filter(|id| is_will_id(*id)).or(from.republished_id(message.qos));
+            spread = spread.with_message_id(stable_id.unwrap_or_else(next_id));
         }
         let noted = from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
         if noted.is_some() && !spread.inboxes.is_empty() {
@@ -189,6 +202,14 @@ impl Publisher {
         };
         if let Some(room) = room {
             return Unrouted::new(self, from, message).route_after(room, turn.cloned());
+        }
+        if let Some(republished) = from.republished().filter(|_| has_inboxes && message.qos == QoS::ExactlyOnce) {
+            let pending = self.inboxes.pending_writes.begin();
+            *republished.inbox_write.lock() = Some(InboxWrite { message: message.clone(), groups: wanting, pending });
+            let exported = OptionFuture::from(self.write_exports(from, message.qos));
+            return self
+                .route_to_nodes(from, fields, spread, true)
+                .also_wait_for(exported.map(|done| done.unwrap_or(Ok(()))));
         }
         let Some(noted) = noted else {
             // Write to the inboxes before routing to the nodes. If a subscription changes to QoS 0 concurrently, that

@@ -284,13 +284,15 @@ impl fmt::Debug for PendingAcks {
 /// Sends requests for a single client over the mesh to the node that owns its claim.
 #[async_trait]
 pub trait OwnerLinks: Send + Sync + 'static {
-    /// Delivers a message to the client. Returns true if the connection with this epoch accepted it.
+    /// Delivers a message to the client. Returns true if the connection with this epoch accepted it. A caller that
+    /// may repeat the message gives it a deduplication `id`.
     async fn deliver_to_owner(
         &self,
         node: &NodeName,
         client_id: &ClientId,
         epoch: Epoch,
         message: Arc<Message>,
+        id: Option<u64>,
     ) -> Result<bool, CallError>;
 
     /// Changes the keep-alive of the connection with this epoch. Returns [`KeepAliveError::NotConnected`] if there is

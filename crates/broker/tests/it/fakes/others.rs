@@ -176,6 +176,7 @@ impl OwnerLinks for FakeOwners {
         client_id: &ClientId,
         epoch: Epoch,
         _: Arc<Message>,
+        _: Option<u64>,
     ) -> Result<bool, CallError> {
         self.sent.lock().unwrap().push((node.0.clone(), client_id.as_str().to_owned(), epoch));
         if let Some(happens) = self.meanwhile.lock().unwrap().take() {

@@ -11,6 +11,7 @@ mod postgres;
 mod proxy;
 mod publishers;
 mod republish;
+mod republish_failover;
 mod rules;
 mod spools;
 mod status;

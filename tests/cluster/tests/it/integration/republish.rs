@@ -76,18 +76,6 @@ impl<'c> Reader<'c> {
     }
 }
 
-/// Like [`await_counts`], for a sink that gets a new record for each message that another sink repeats.
-#[track_caller]
-fn await_chained_counts(cluster: &Cluster, interruptions_before: usize, sink: &str, delivered: usize, dead: usize) {
-    let matches = |count: &Value, expected: usize| {
-        *count == expected
-            || (expected > 0 && count.as_u64() > Some(expected as u64) && interruptions(cluster) > interruptions_before)
-    };
-    await_sink(cluster, sink, WITHIN, |status| {
-        matches(&status["delivered"], delivered) && matches(&status["dead"], dead) && status["pending"] == 0
-    });
-}
-
 fn a_retained_backlog_of_several_publishers_keeps_its_order(cluster: &Cluster) {
     let sink = |enabled: bool| to("state", json!({"value": "${payload.n}", "retain": true, "enabled": enabled}));
     connect(cluster, "state", "FOREACH payload.list DO item AS n FROM 'readings'", &sink(false));
@@ -160,7 +148,6 @@ fn an_edit_under_traffic_repeats_no_message(cluster: &Cluster) {
 }
 
 fn a_cycle_of_two_full_spools_drains_and_ends(cluster: &Cluster) {
-    let before = interruptions(cluster);
     let sink =
         |topic: &str, enabled: bool| to(topic, json!({"enabled": enabled, "spool_bytes_max": 65_536, "via_users": []}));
     let (pairs, mut accepted) = ([("ping", "pong"), ("pong", "ping")], 0);
@@ -176,7 +163,7 @@ fn a_cycle_of_two_full_spools_drains_and_ends(cluster: &Cluster) {
         put_everywhere(cluster, &format!("sinks/{from}"), &sink(topic, true));
     }
     for (name, _) in pairs {
-        await_chained_counts(cluster, before, name, accepted, 0);
+        await_counts(cluster, name, accepted, 0);
     }
 }
 
@@ -187,13 +174,12 @@ fn a_rule_that_selects_its_own_output_has_a_warning(cluster: &Cluster) {
 }
 
 fn a_cycle_with_foreach_has_a_limited_fan_out(cluster: &Cluster) {
-    let before = interruptions(cluster);
     for (from, topic) in [("left", "right"), ("right", "left")] {
         let sql = format!("FOREACH payload.list DO payload.list AS list FROM '{from}'");
         connect(cluster, from, &sql, &to(topic, json!({})));
     }
     publish(cluster, "fan", "left", &json!({"list": [1, 2, 3]}));
-    await_chained_counts(cluster, before, "right", 9, 0);
+    await_counts(cluster, "right", 9, 0);
     await_counts(cluster, "left", 3, 0);
     put_everywhere(
         cluster,
@@ -201,13 +187,12 @@ fn a_cycle_with_foreach_has_a_limited_fan_out(cluster: &Cluster) {
         &json!({"sql": "FOREACH payload.list DO item FROM 'right'", "sinks": ["right"]}),
     );
     publish(cluster, "fan", "left", &json!({"list": vec![0; 101]}));
-    await_chained_counts(cluster, before, "right", 9, 101);
+    await_counts(cluster, "right", 9, 101);
     assert!(get(cluster, 0, "sinks/right/dead-letters?limit=1").to_string().contains("10201 messages"));
 }
 
 /// The cluster is its own remote broker, and MQTT 3.1.1 removes `rollcall-via`.
 fn a_cycle_through_a_bridge_ends(cluster: &Cluster) {
-    let before = interruptions(cluster);
     let url = format!("mqtt://{}", cluster.nodes[0].addresses.mqtt);
     let mut bridge = json!({"type": "mqtt", "url": url, "version": "3.1.1", "username": ADMIN.0, "password": ADMIN.1});
     bridge["topic"] = "remote".into();
@@ -216,10 +201,10 @@ fn a_cycle_through_a_bridge_ends(cluster: &Cluster) {
     bridge["topic"] = "inbound".into();
     bridge["filters"] = json!(["remote"]);
     Client::clean(cluster, 0, "origin").publish(Publish { retain: true, ..Publish::new("inbound", "x").at(1, 1) });
-    await_chained_counts(cluster, before, "bridge", 1, 0);
+    await_counts(cluster, "bridge", 1, 0);
     put_everywhere(cluster, "sources/bridge", &bridge);
-    await_chained_counts(cluster, before, "turn", 2, 0);
-    await_chained_counts(cluster, before, "bridge", 1, 0);
+    await_counts(cluster, "turn", 2, 0);
+    await_counts(cluster, "bridge", 1, 0);
 }
 
 fn an_imported_emqx_rule_republishes(cluster: &Cluster) {

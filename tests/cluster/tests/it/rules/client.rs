@@ -108,12 +108,17 @@ impl Client {
         self.connection.send(&publish.bytes(self.connection.version())).unwrap();
     }
 
-    /// Waits for `count` messages. Returns them, and all others that precede a sentinel that is published afterwards.
     #[track_caller]
-    pub(crate) fn take(&mut self, count: usize) -> Vec<Publish> {
+    pub(crate) fn await_messages(&mut self, count: usize) {
         while self.received.len() < count {
             assert_eq!(self.read(), None, "{}", self.id);
         }
+    }
+
+    /// Waits for `count` messages. Returns them, and all others that precede a sentinel that is published afterwards.
+    #[track_caller]
+    pub(crate) fn take(&mut self, count: usize) -> Vec<Publish> {
+        self.await_messages(count);
         let sentinel = format!("{SENTINELS}{}", self.id);
         assert_eq!(self.try_subscribe(&sentinel, 1, &[]).0, 1, "{}", self.id);
         self.publish(Publish::new(&sentinel, "").at(1, 1));

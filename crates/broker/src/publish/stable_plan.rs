@@ -1,4 +1,4 @@
-//! Sends a takeover's QoS 2 will to the same shared destinations as its reissued copy, which they can then discard.
+//! Sends every copy of a QoS 2 will or republished message to the same shared destinations, which keep only the first.
 
 use rollcall_contracts::{FanOut, NodeDelivery};
 

@@ -1,0 +1,71 @@
+//! Remembers the republished QoS 2 messages that this node has queued, because a sink's next leader repeats those that
+//! were in flight.
+
+use crate::client_session::backpressure::is_from_source;
+use rollcall_contracts::NodeDelivery;
+use rollcall_inbox::RecordSequence;
+use rollcall_routing::hash_of_client;
+use std::collections::HashSet;
+
+/// The two highest bits of an id. Those of published messages start with 0, and those of wills with 11.
+const TAG: u64 = 0b10 << 62;
+const TAG_MASK: u64 = 0b11 << 62;
+/// A delivery is remembered for at least this many later ones.
+const GENERATION_ENTRIES_MAX: usize = 200_000;
+
+/// Returns the deduplication id of every copy of the record's message.
+pub(crate) fn message_id(record: &RecordSequence) -> u64 {
+    (hash_of_client(&record.stream).wrapping_add(record.number) & !TAG_MASK) | TAG
+}
+
+pub(super) fn is_republished(part: &NodeDelivery) -> bool {
+    part.id & TAG_MASK == TAG && is_from_source(part)
+}
+
+/// An entry stands for one shared subscription, or for all other subscriptions of this node.
+#[derive(Default)]
+pub(super) struct RecentDeliveries {
+    young: HashSet<u64>,
+    old: HashSet<u64>,
+}
+
+fn key(id: u64, shared: Option<&str>) -> u64 {
+    id ^ shared.map_or(0, hash_of_client)
+}
+
+impl RecentDeliveries {
+    pub(super) fn contains(&self, id: u64, shared: Option<&str>) -> bool {
+        let key = key(id, shared);
+        self.young.contains(&key) || self.old.contains(&key)
+    }
+
+    pub(super) fn insert(&mut self, id: u64, shared: Option<&str>) {
+        if self.young.len() >= GENERATION_ENTRIES_MAX {
+            self.old = std::mem::take(&mut self.young);
+        }
+        self.young.insert(key(id, shared));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_depends_only_on_the_stream_and_the_number() {
+        let id = |stream: &str, number, removed_before| {
+            message_id(&RecordSequence { stream: stream.into(), number, removed_before })
+        };
+        assert_eq!(id("a", 7, 0), id("a", 7, 5));
+        assert_eq!(HashSet::from([id("a", 7, 0), id("a", 8, 0), id("b", 7, 0)]).len(), 3);
+        assert!(!rollcall_inbox::is_will_id(id("a", 7, 0)));
+    }
+
+    #[test]
+    fn a_delivery_outlasts_one_generation_and_covers_no_other_subscription() {
+        let (mut recent, generation) = (RecentDeliveries::default(), GENERATION_ENTRIES_MAX as u64);
+        (0..=2 * generation).for_each(|id| recent.insert(id, None));
+        assert_eq!([0, generation].map(|id| recent.contains(id, None)), [false, true]);
+        assert!(!recent.contains(generation, Some("$share/workers/jobs")));
+    }
+}
