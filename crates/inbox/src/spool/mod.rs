@@ -221,6 +221,9 @@ pub enum SpoolChange {
     /// Sets the fingerprint of the settings for which a sink's initial load was requested. It fails if that is stored
     /// already, so a repeated proposal starts no second load. Added in storage format 8.
     InitialLoad(Arc<str>, Option<u64>),
+    /// Retries dead letters of which the rules have made more records than there were letters. The additional records
+    /// follow the moved ones, and count as accepted. Added in storage format 8.
+    AdvanceExpanded(Advance, Vec<Arc<EncodedRecord>>),
 }
 
 impl SpoolChange {

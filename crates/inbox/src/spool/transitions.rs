@@ -70,6 +70,11 @@ impl Spools {
                 self.advance(advance, appends)?;
                 self.get_or_create(&dead_letters).dropped += expired;
             }
+            SpoolChange::AdvanceExpanded(advance, additional) => {
+                let sink = advance.spool.counterpart()?;
+                self.advance(advance, appends)?;
+                additional.iter().for_each(|record| self.append(&sink, record, 0, appends));
+            }
             SpoolChange::Defer { advance, expired, deferred } => self.defer(advance, *expired, deferred, appends)?,
             SpoolChange::Append { spool, records, dropped } => {
                 records.iter().for_each(|record| self.append(spool, record, 0, appends));

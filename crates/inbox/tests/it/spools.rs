@@ -287,3 +287,16 @@ fn the_dead_letters_of_a_source_return_to_it_and_are_removed_with_it() {
     assert!(change(&mut world, SpoolChange::Remove { spool: source, tail: queued.tail }));
     assert!(world.state.spools().all().is_empty());
 }
+
+#[test]
+fn a_retry_that_makes_several_records_of_one_letter_applies_once() {
+    let mut world = with_records(&["a"]);
+    let failure = advance(&world, sink(), &["a"], &["a"]);
+    assert!(change(&mut world, failure));
+    let SpoolChange::Advance(moved) = advance(&world, dead_letters(), &["a"], &["1"]) else { unreachable!() };
+    let retry = SpoolChange::AdvanceExpanded(moved, vec![record("2"), record("3")]);
+    hold_in(8, "advance-expanded", &[("change", retry.clone())]);
+    assert!(change(&mut world, retry.clone()) && !change(&mut world, retry));
+    let spools = rollcall_inbox::SinkSpools::of(world.state.spools().all(), "out");
+    assert_eq!((spools.accepted(), spools.pending(), spools.delivered(), spools.dead.pending_records()), (3, 3, 0, 0));
+}
