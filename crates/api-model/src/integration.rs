@@ -93,6 +93,18 @@ pub struct ClearedDeadLetters {
     pub count: u64,
     /// Those that were not handled in time. Repeat the request for them.
     pub remaining: u64,
+    /// The cursor that continues the retry of a sink, without the letters that have failed again since it began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    /// Why a retry could not apply the current rule to some letters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<RetryWarning>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct RetryWarning {
+    pub count: u64,
+    pub message: String,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -109,7 +109,9 @@ pub use drain::{
     shedding::{Shed, Shedder},
 };
 pub use events::{EventBackpressure, Events};
-pub use export::{Exporter, IfFull, PlannedExports, RuleCounters, SinkKey, SinkProgress, shares::DiskLimit};
+pub use export::{
+    Exporter, IfFull, PlannedExports, RetriedRecord, RuleCounters, SinkKey, SinkProgress, shares::DiskLimit,
+};
 pub use export_flush::ExportFlush;
 pub use inbox_tasks::shared_lag::SharedLag;
 pub use instance_limits::InstanceLimits;

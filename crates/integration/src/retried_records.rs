@@ -5,21 +5,20 @@ use futures_util::future::try_join_all;
 use rollcall_contracts::{RetainedPosition, RetainedStore as _, TopicSelection};
 use rollcall_inbox::{PinnedChange, Spool, SpoolChange, SpoolId};
 use rollcall_resources::integration::{
-    CompiledSink, DeadLetter, IntegrationError, OUTDATED_PROPERTY, SinkTarget, decode_deliverable, encode_record,
+    CompiledSink, IntegrationError, OUTDATED_PROPERTY, SinkTarget, decode_deliverable, edit_record,
 };
-use rollcall_types::EncodedRecord;
+use rollcall_types::{EncodedRecord, Message};
 use std::{io, sync::Arc};
 
 const CONCURRENT_READS_MAX: usize = 64;
 const LOGGED_TOPICS_MAX: usize = 20;
 const RETRY_MARK_FORMAT: u8 = 8;
 
-pub(crate) async fn of_letters(
+pub(crate) async fn prepare(
     node: &Integration,
     sink: &str,
-    letters: &[EncodedRecord],
+    mut records: Vec<EncodedRecord>,
 ) -> Result<Vec<Arc<EncodedRecord>>, IntegrationError> {
-    let mut records: Vec<_> = letters.iter().filter_map(DeadLetter::decode).map(|letter| letter.record).collect();
     if retains(node, sink) {
         check_all(node, sink, records.iter_mut().collect()).await?;
     }
@@ -42,16 +41,18 @@ async fn mark_outdated(
     sink: &CompiledSink,
     encoded: &mut EncodedRecord,
 ) -> Result<(), IntegrationError> {
-    let Ok(mut record) = decode_deliverable(encoded) else { return Ok(()) };
+    let Ok(record) = decode_deliverable(encoded) else { return Ok(()) };
     let topic = match sink.render(record.clone()) {
         Ok((topic, _, rendered)) if rendered.message.retain => topic,
         _ => return Ok(()),
     };
     let listing = node.replication.retained().list(TopicSelection { filter: &topic, prefix: "" }, None, 1).await;
     let origin = listing.map_err(|_| IntegrationError::Unavailable)?.messages.pop().and_then(|one| one.origin);
-    if origin.is_some_and(|origin| origin.at_ms >= record.id.unix_ms()) {
-        Arc::make_mut(&mut record.message).properties.user.insert(0, (OUTDATED_PROPERTY.to_owned(), String::new()));
-        *encoded = encode_record(&record);
+    let mark = |message: &mut Message| message.properties.user.insert(0, (OUTDATED_PROPERTY.to_owned(), String::new()));
+    if origin.is_some_and(|origin| origin.at_ms >= record.id.unix_ms())
+        && let Some(marked) = edit_record(encoded, mark)
+    {
+        *encoded = marked;
     }
     Ok(())
 }
@@ -132,7 +133,7 @@ async fn clear_outdated_retain(
     sink: &str,
     encoded: &mut EncodedRecord,
 ) -> Result<Option<String>, IntegrationError> {
-    let mut record = match decode_deliverable(encoded) {
+    let record = match decode_deliverable(encoded) {
         Ok(record) if record.message.retain => record,
         _ => return Ok(None),
     };
@@ -144,8 +145,9 @@ async fn clear_outdated_retain(
     if sinks.get(sink).is_some_and(|settings| is_current(&record, retained, settings, &statements)) {
         return Ok(None);
     }
-    Arc::make_mut(&mut record.message).retain = false;
     // The flag does not change the size, from which the sink computes its offsets.
-    *encoded = encode_record(&record);
+    if let Some(cleared) = edit_record(encoded, |message| message.retain = false) {
+        *encoded = cleared;
+    }
     Ok(Some(record.message.topic.clone()))
 }

@@ -24,7 +24,7 @@ mod work;
 pub use check::Warning;
 pub use dialect::Dialect;
 pub use error::{RuleError, SyntaxError};
-pub use evaluate::{Clause, Outcome};
+pub use evaluate::{Clause, Iteration, Outcome};
 pub use input::Input;
 pub use input::native::{NAMES, USER_PROPERTIES, is_built_in, own_reason};
 pub use inspect::Operand;

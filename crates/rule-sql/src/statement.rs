@@ -3,7 +3,7 @@
 use crate::check::{self, Warning};
 use crate::dialect::Dialect;
 use crate::error::{RuleError, SyntaxError};
-use crate::evaluate::{Clause, Outcome, evaluate};
+use crate::evaluate::{Clause, Iteration, Outcome, evaluate};
 use crate::input::{Input, emqx, native};
 use crate::inspect::{self, Operand};
 use crate::parse::parse;
@@ -89,6 +89,11 @@ impl Statement {
 
     /// Evaluates a record for which [`Self::matches_topic`] is true, or any sample.
     pub fn evaluate(&self, input: &Input<'_>) -> Result<Outcome, RuleError> {
+        self.evaluate_elements(input, &mut Iteration::default())
+    }
+
+    /// Like [`Self::evaluate`], and reports what `FOREACH` did with each element.
+    pub fn evaluate_elements(&self, input: &Input<'_>, iteration: &mut Iteration<'_>) -> Result<Outcome, RuleError> {
         let is_named = |topic: &str| self.written_filters().any(|filter| filter_matches(filter, topic));
         let is_selected = match (self.tree.dialect, input.event()) {
             (Dialect::Aws, Some(event)) => {
@@ -99,7 +104,11 @@ impl Statement {
             (Dialect::Aws, None) => !input.topic().starts_with(AWS_EVENTS),
             _ => !input.is_sample || self.matches_topic(input.topic()),
         };
-        if is_selected { evaluate(&self.tree, &self.rule, input) } else { Ok(Outcome::Rejected(Clause::From)) }
+        if is_selected {
+            evaluate(&self.tree, &self.rule, input, iteration)
+        } else {
+            Ok(Outcome::Rejected(Clause::From))
+        }
     }
 
     #[must_use]

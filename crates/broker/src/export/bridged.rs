@@ -1,7 +1,7 @@
 //! Passes the hash of a bridge's payload along a chain of rules, up to the MQTT sink that checks for a loop.
 
 use rollcall_inbox::{Export, SpoolId};
-use rollcall_resources::integration::{BridgedPayload, CompiledSink, SinkTarget, decode_record, encode_record};
+use rollcall_resources::integration::{BridgedPayload, CompiledSink, SinkTarget, edit_record};
 use rollcall_types::EncodedRecord;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,11 +13,9 @@ pub(super) fn mark(exports: &mut Vec<Export>, payload: BridgedPayload, sinks: &B
     };
     let mut marked = Vec::new();
     for export in exports.iter_mut().filter(|export| export.spools.iter().any(can_loop)) {
-        let Some(mut record) = decode_record(&export.record) else { continue };
-        payload.write(Arc::make_mut(&mut record.message));
+        let Some(record) = edit_record(&export.record, |message| payload.write(message)) else { continue };
         let spools = export.spools.extract_if(.., |spool| can_loop(spool)).collect();
-        let record = Arc::new(encode_record(&record));
-        marked.push(Export { record, unix_ms: export.unix_ms, spools, dropped: Vec::new() });
+        marked.push(Export { record: Arc::new(record), unix_ms: export.unix_ms, spools, dropped: Vec::new() });
         if export.spools.is_empty() {
             export.record = Arc::new(EncodedRecord(Vec::new()));
         }

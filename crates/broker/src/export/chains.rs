@@ -1,15 +1,12 @@
 //! Keeps chains of republish sinks from multiplying a message without limit, and from waiting for each other.
 
-use super::OVERDRAFT_DIVISOR;
+use super::{OVERDRAFT_DIVISOR, withheld::Withheld};
 use rollcall_inbox::{Export, SpoolId};
 use rollcall_resources::integration::{
-    BridgedPayload, COPIES_PROPERTY, CompiledSink, decode_record, encode_record, encode_undeliverable,
+    BridgedPayload, COPIES_PROPERTY, CompiledSink, edit_record, encode_undeliverable,
 };
 use rollcall_types::{EncodedRecord, Message, Record};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Limits the product of the fan-outs along a chain, and so the messages that one message causes in each step.
 const COPIES_MAX: usize = 10_000;
@@ -62,25 +59,17 @@ pub(super) fn count_copies(
     if copies <= 1 {
         return;
     }
-    let export_of = |record: EncodedRecord, spools: Vec<SpoolId>| Export {
-        record: Arc::new(record),
-        unix_ms: original.id.unix_ms(),
-        spools,
-        dropped: Vec::new(),
-    };
-    let (mut counted, mut stopped) = (Vec::new(), BTreeSet::new());
+    let mark =
+        |message: &mut Message| message.properties.user.insert(0, (COPIES_PROPERTY.to_owned(), copies.to_string()));
+    let (mut counted, mut stopped) = (Vec::new(), Withheld::default());
     for export in exports.iter_mut().filter(|export| export.spools.iter().any(is_republish)) {
         let spools: Vec<_> = export.spools.extract_if(.., |spool| is_republish(spool)).collect();
         if copies <= COPIES_MAX
-            && let Some(mut record) = decode_record(&export.record)
+            && let Some(record) = edit_record(&export.record, mark)
         {
-            Arc::make_mut(&mut record.message)
-                .properties
-                .user
-                .insert(0, (COPIES_PROPERTY.to_owned(), copies.to_string()));
-            counted.push(export_of(encode_record(&record), spools));
+            counted.push(Export { record: Arc::new(record), unix_ms: export.unix_ms, spools, dropped: Vec::new() });
         } else {
-            stopped.extend(spools);
+            stopped.add(export.record.clone(), spools);
         }
         if export.spools.is_empty() {
             export.record = Arc::new(EncodedRecord(Vec::new()));
@@ -89,7 +78,7 @@ pub(super) fn count_copies(
     exports.extend(counted);
     if !stopped.is_empty() {
         let reason = format!("a chain of rules makes {copies} messages of one, and the limit is {COPIES_MAX}");
-        exports.push(export_of(encode_undeliverable(original, reason), stopped.into_iter().collect()));
+        exports.push(stopped.into_letter(encode_undeliverable(original, reason), original.id.unix_ms()));
     }
 }
 

@@ -1,8 +1,8 @@
 //! Keeps a publisher's payload from passing for a rule's output, whose `clientid` a PostgreSQL sink would trust.
 
 use rollcall_inbox::{Export, SpoolId};
-use rollcall_resources::integration::{CompiledSink, SinkTarget, encode_record, is_rule_output};
-use rollcall_types::Record;
+use rollcall_resources::integration::{CompiledSink, SinkTarget, edit_record, is_rule_output};
+use rollcall_types::{EncodedRecord, Record};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Moves the PostgreSQL sinks of such a message from `unchanged` to a copy without the mark of an output.
@@ -16,8 +16,11 @@ pub(super) fn separate(
         let SpoolId::Sink(name) = spool else { return false };
         sinks.get(&**name).is_some_and(|sink| matches!(sink.target, SinkTarget::Postgres(_)))
     };
-    let spools: Vec<_> = unchanged.spools.extract_if(.., is_postgres).collect();
-    let mut copy = (!spools.is_empty()).then(|| record.clone())?;
-    Arc::make_mut(&mut copy.message).properties.utf8_payload = false;
-    Some(Export { record: Arc::new(encode_record(&copy)), unix_ms: unchanged.unix_ms, spools, dropped: Vec::new() })
+    unchanged.spools.iter_mut().any(is_postgres).then_some(())?;
+    let copy = edit_record(&unchanged.record, |message| message.properties.utf8_payload = false)?;
+    let spools = unchanged.spools.extract_if(.., is_postgres).collect();
+    if unchanged.spools.is_empty() {
+        unchanged.record = Arc::new(EncodedRecord(Vec::new()));
+    }
+    Some(Export { record: Arc::new(copy), unix_ms: unchanged.unix_ms, spools, dropped: Vec::new() })
 }

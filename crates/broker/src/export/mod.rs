@@ -3,17 +3,21 @@
 
 mod bridged;
 pub(crate) mod chains;
+mod evaluation;
 mod lookalikes;
 mod matching;
 mod near_limit;
 mod oversized;
 mod pinned;
 pub(crate) mod receipts;
+mod retry;
 mod rule_counters;
 pub(crate) mod shares;
 mod usage;
+mod withheld;
 
 pub use near_limit::SinkKey;
+pub use retry::RetriedRecord;
 pub use rule_counters::RuleCounters;
 pub use usage::SinkProgress;
 
@@ -22,6 +26,7 @@ use crate::{
     config::BrokerConfig,
     export::rule_counters::RuleResult,
     export::{
+        evaluation::{Context, Evaluation},
         matching::matching_rules,
         shares::{DiskLimit, SinkUsage},
         usage::SpoolUsage,
@@ -35,13 +40,13 @@ use rollcall_inbox::{Export, Exports, InboxQueryResponse, Operation, Query, Spoo
 use rollcall_resources::{
     CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind,
     integration::{
-        BridgedPayload, CompiledSink, RecordFields, RuleError, RuleOutput, SinkTarget, VIA_PROPERTY, WhenFull,
-        encode_record, encode_undeliverable,
+        BridgedPayload, CompiledRule, CompiledSink, RecordFields, RuleError, RuleOutput, SinkTarget, VIA_PROPERTY,
+        WhenFull,
     },
 };
-use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, Message, MessageProperties, Record};
+use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, Record};
 use smallvec::SmallVec;
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 /// Wills and events cannot be rejected, so they may exceed the limits by this fraction before they are dropped.
 const OVERDRAFT_DIVISOR: u64 = 10;
@@ -185,9 +190,13 @@ impl Exporter {
             spools: Vec::new(),
             dropped: Vec::new(),
         };
-        // Returns `None` if a full spool rejects the message.
-        let add_sinks = |export: &mut Export, names: &[Arc<str>], stored: &Record| {
-            for (name, sink) in names.iter().filter_map(|name| sinks.get_key_value(name)) {
+        let copies = hop.map_or(1, |hop| hop.copies);
+        let context = Context { record, node: &self.config.node_name, copies, has_format_8: log.has_format_8() };
+        // Returns `None` if a full spool rejects the message. Without an output, the record is that of a failure.
+        let add_sinks = |export: &mut Export, rule: &CompiledRule, output: Option<&Record>| {
+            // Format 7 has promised that the failure of such a rule rejects no message.
+            let may_reject = if_full == IfFull::Reject && (output.is_some() || !rule.statement.is_basic());
+            for (name, sink) in rule.sinks.iter().filter_map(|name| sinks.get_key_value(name)) {
                 let id = SpoolId::Sink(name.clone());
                 if export.spools.contains(&id)
                     || export.dropped.contains(&id)
@@ -195,10 +204,14 @@ impl Exporter {
                 {
                     continue;
                 }
-                match self.is_full_for(name, sink, stored, if_full) {
+                let is_full = match output {
+                    Some(output) => self.is_full_for(name, sink, output, if_full),
+                    None => !self.keeps_rule_failure(name, sink, record),
+                };
+                match is_full {
                     false => export.spools.push(id),
                     true if hop.is_some_and(|hop| self.may_overfill(hop, name, sink)) => export.spools.push(id),
-                    true if if_full == IfFull::Reject && sink.when_full == WhenFull::Reject => return None,
+                    true if may_reject && sink.when_full == WhenFull::Reject => return None,
                     true => export.dropped.push(id),
                 }
             }
@@ -207,40 +220,42 @@ impl Exporter {
         let mut dead_letters = Vec::new();
         // All `SELECT *` rules and the history share one copy.
         let (mut unchanged, mut exports) = (empty.clone(), Vec::new());
+        let mut passing = SmallVec::<[_; 2]>::new();
         for rule in matching_rules(&rules, &record.message.topic) {
-            let output = rule.statement.evaluate(&fields);
-            if matches!(output, Ok(RuleOutput::NotSelected)) {
+            // Such a rule proves the format, which a starting node may not know yet.
+            let context = Context { has_format_8: context.has_format_8 || !rule.statement.is_basic(), ..context };
+            let evaluation = Evaluation::new(context, rule, &fields, None);
+            if matches!(evaluation.output, Ok(RuleOutput::NotSelected)) {
                 continue;
             }
-            let error = match &output {
-                Ok(RuleOutput::Partial(_, error)) | Err(error) => Some(error.clone()),
-                Ok(_) => None,
-            };
-            if let Some(error) = error.as_ref().filter(|_| rule.statement.keeps_failed_messages()) {
+            let result = RuleResult::of(&evaluation.output);
+            if let Some((error, reason)) =
+                evaluation.error().zip(evaluation.failure_reason()).filter(|_| context.has_format_8)
+            {
                 let letter = dead_letters.push_mut(empty.clone());
-                let keeping = rule.sinks.iter().filter_map(|name| sinks.get_key_value(name)).filter(|(name, sink)| {
-                    self.keeps_rule_failure(name, sink, record)
-                        && !self.would_loop(record, source, name, sink, hop.is_some())
-                });
-                let spools: BTreeSet<_> = keeping.map(|(name, _)| SpoolId::Sink(name.clone())).collect();
-                letter.spools.extend(spools);
+                if add_sinks(letter, rule, None).is_none() {
+                    // The alarm of the rule shows the operator why publishers are rejected.
+                    self.rule_counters.record(&rule.name, result);
+                    self.report_rule_failure(&rule.name, record, error);
+                    return None;
+                }
                 if !letter.spools.is_empty() {
-                    let part = if output.is_ok() { "some elements of this message" } else { "this message" };
-                    let reason = format!("rule {:?} failed for {part}: {error}", rule.name);
-                    letter.record = Arc::new(encode_undeliverable(record, reason));
+                    letter.record = Arc::new(evaluation.failure_letter(reason));
                 }
             }
-            results.push((&rule.name, RuleResult::of(&output), error));
-            let Ok(output) = output else { continue };
-            let payloads = output.payloads().into_iter().zip(0..);
-            let records =
-                payloads.map(|(json, index)| Record { id: record.id.of_record(index), ..with_json(record, json) });
-            for transformed in records.map(Some).chain((output == RuleOutput::Unchanged).then_some(None)) {
-                let export = match &transformed {
-                    None => &mut unchanged,
-                    Some(one) => exports.push_mut(Export { record: Arc::new(encode_record(one)), ..empty.clone() }),
-                };
-                add_sinks(export, &rule.sinks, transformed.as_ref().unwrap_or(record))?;
+            results.push((&rule.name, result, evaluation.error().cloned()));
+            if matches!(evaluation.output, Ok(RuleOutput::Unchanged)) {
+                let start = unchanged.spools.len();
+                add_sinks(&mut unchanged, rule, Some(record))?;
+                passing.extend(Some((rule, start..unchanged.spools.len())).filter(|(_, added)| !added.is_empty()));
+                continue;
+            }
+            for (output, encoded) in evaluation.outputs(&sinks) {
+                add_sinks(
+                    exports.push_mut(Export { record: Arc::new(encoded), ..empty.clone() }),
+                    rule,
+                    Some(&output),
+                )?;
             }
         }
         // Counted only now, because a message that is rejected for a full spool is evaluated again.
@@ -256,10 +271,10 @@ impl Exporter {
                 false => unchanged.spools.push(history),
             }
         }
-        exports.extend(lookalikes::separate(&mut unchanged, record, &sinks));
         if !unchanged.spools.is_empty() {
-            unchanged.record = Arc::new(encode_record(record));
+            unchanged.record = Arc::new(context.encode_unchanged(&passing, &unchanged.spools));
         }
+        exports.extend(lookalikes::separate(&mut unchanged, record, &sinks));
         exports
             .iter_mut()
             .filter(|export| export.spools.is_empty())
@@ -268,10 +283,10 @@ impl Exporter {
         exports.push(unchanged);
         let received = hop.map_or_else(|| BridgedPayload::of_received(&record.message), |hop| hop.bridged);
         // The sink of an older release would publish the mark.
-        if let Some(payload) = received.filter(|_| log.has_format_8()) {
+        if let Some(payload) = received.filter(|_| context.has_format_8) {
             bridged::mark(&mut exports, payload, &sinks);
         }
-        chains::count_copies(&mut exports, record, hop.map_or(1, |hop| hop.copies), &sinks);
+        chains::count_copies(&mut exports, record, copies, &sinks);
         // Added only now, because the steps above would encode them again as deliverable records.
         exports.extend(dead_letters);
         // Each record of a `FOREACH` repeats the names of its sinks.
@@ -279,6 +294,12 @@ impl Exporter {
         oversized::replace(&mut exports, record, oversized::RECORD_BYTES_MAX.saturating_sub(overhead));
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
         Some(PlannedExports { group, exports })
+    }
+
+    /// Returns what the retry of a dead letter with this record appends to the sink. It may evaluate rules.
+    #[must_use]
+    pub fn retry(&self, sink: &str, stored: EncodedRecord) -> RetriedRecord {
+        retry::plan(&self.rules.load(), &self.sinks.load(), sink, stored)
     }
 
     fn would_loop(
@@ -437,12 +458,4 @@ impl Exporter {
         };
         join_all(log.groups().into_iter().map(refresh)).await;
     }
-}
-
-/// Returns the record with a rule's output as its payload.
-fn with_json(record: &Record, payload: Vec<u8>) -> Record {
-    let Message { ref topic, qos, retain, ref properties, .. } = *record.message;
-    let content_type = Some("application/json".to_owned());
-    let properties = MessageProperties { utf8_payload: true, content_type, ..properties.clone() };
-    Record { message: Arc::new(Message { topic: topic.clone(), payload, qos, retain, properties }), ..record.clone() }
 }

@@ -1,5 +1,5 @@
-//! Keeps space in a sink's spool for healthy records. The nodes share the last quarter of the limit, and failing keys may
-//! not use it. Failures of rules may not use the second half.
+//! Keeps space in a sink's spool for healthy records. The nodes share the last quarter of the limit, and neither failing
+//! keys nor failures of rules may use it.
 
 use super::{Exporter, IfFull, SinkProgress};
 use rollcall_inbox::counted_bytes;
@@ -11,7 +11,6 @@ use std::{
     sync::Arc,
 };
 
-const RULE_FAILURES_DIVISOR: u64 = 2;
 const LAST_PART_DIVISOR: u64 = 4;
 /// The nodes together may always have this fraction of the limit unreported, so that a spool fills completely.
 const UNREPORTED_DIVISOR: u64 = 32;
@@ -59,14 +58,13 @@ impl Exporter {
         }
     }
 
-    /// Returns true if the sink has space for the dead letter of a message for which a rule has failed. Such a letter is
-    /// never delivered, so the lack of space rejects no message.
+    /// Returns true if the sink has space for the dead letter of a message for which a rule has failed.
     pub(super) fn keeps_rule_failure(&self, name: &str, sink: &CompiledSink, record: &Record) -> bool {
         let limit = self.spool_limit(name, sink);
         let usage = self.usage.lock();
         // The other nodes may have as much unreported as this one.
         let elsewhere = usage.unreported(name) * usage.nodes.saturating_sub(1);
-        usage.of_sink(name) + elsewhere + u64::from(counted_bytes(&record.message)) <= limit / RULE_FAILURES_DIVISOR
+        !is_near(usage.of_sink(name) + elsewhere + u64::from(counted_bytes(&record.message)), limit)
     }
 
     /// Returns true if the sink is full, at least for its failing keys.

@@ -1,10 +1,10 @@
 //! Handles a message whose records exceed what one proposal can hold.
 
-use super::PlannedExports;
+use super::{PlannedExports, withheld::Withheld};
 use rollcall_inbox::{Export, STEP_BYTES_MAX};
 use rollcall_resources::integration::encode_undeliverable;
 use rollcall_types::{EncodedRecord, Record};
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 /// The maximum size of all records for one message. It leaves space for the rest of their proposal.
 pub(super) const RECORD_BYTES_MAX: usize = STEP_BYTES_MAX - (1 << 20);
@@ -18,20 +18,19 @@ pub(super) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
     }
     let reason = format!(
         "the rules made {bytes} bytes of records from this message, and the limit is {bytes_max}; \
-         select fewer fields and publish it again"
+         select fewer fields and retry the dead letter"
     );
-    let (record, mut spools) = (Arc::new(encode_undeliverable(original, reason)), BTreeSet::new());
+    let (record, mut withheld) = (encode_undeliverable(original, reason), Withheld::default());
     let mut by_size: Vec<_> = exports.iter_mut().collect();
     by_size.sort_by_key(|export| export.record.0.len());
     while bytes > bytes_max.saturating_sub(record.0.len())
         && let Some(largest) = by_size.pop()
     {
         bytes -= largest.record.0.len();
-        largest.record = Arc::new(EncodedRecord(Vec::new()));
-        spools.extend(std::mem::take(&mut largest.spools));
+        let removed = std::mem::replace(&mut largest.record, Arc::new(EncodedRecord(Vec::new())));
+        withheld.add(removed, std::mem::take(&mut largest.spools));
     }
-    let spools = spools.into_iter().collect();
-    exports.push(Export { record, unix_ms: original.id.unix_ms(), spools, dropped: Vec::new() });
+    exports.push(withheld.into_letter(record, original.id.unix_ms()));
 }
 
 impl PlannedExports {

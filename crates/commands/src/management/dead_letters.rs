@@ -8,13 +8,14 @@ use super::{
     table::{optional, table},
 };
 use crate::utc::utc;
-use rollcall_api_model::{self as model, ClearedDeadLetters, DeadLetter, SourceDeadLetter};
+use rollcall_api_model::{self as model, ClearedDeadLetters, DeadLetter, RetryWarning, SourceDeadLetter};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
 use serde_json::json;
+use std::collections::BTreeMap;
 
 pub(super) struct DeadLetters<'a> {
     /// `sinks` or `sources`.
@@ -53,26 +54,45 @@ impl DeadLetters<'_> {
     }
 
     pub(super) fn retry(&self) -> Result<(), Failure> {
-        self.clear("queued again", |api, path| api.send(Method::Post, &format!("{path}/retry"), &[], ""))
+        self.clear("queued again", "/retry", |api, path| api.send(Method::Post, path, &[], ""))
     }
 
     pub(super) fn delete(&self) -> Result<(), Failure> {
-        self.clear("deleted", Api::delete)
+        self.clear("deleted", "", Api::delete)
     }
 
     /// Repeats the request until it has handled as many dead letters as there were at first. Retried ones may fail again.
-    fn clear(&self, result: &str, request: impl Fn(&Api, &str) -> Result<Vec<u8>, Failure>) -> Result<(), Failure> {
-        let (api, path) = (Api::new(self.api)?, self.path());
-        let (mut count, mut wanted) = (0, None);
+    fn clear(
+        &self,
+        result: &str,
+        suffix: &str,
+        request: impl Fn(&Api, &str) -> Result<Vec<u8>, Failure>,
+    ) -> Result<(), Failure> {
+        let (api, path) = (Api::new(self.api)?, self.path() + suffix);
+        let (mut count, mut wanted, mut query) = (0, None, String::new());
+        let mut warnings = BTreeMap::<String, u64>::new();
         loop {
+            let body = request(&api, &format!("{path}{query}"))?;
             let cleared: ClearedDeadLetters =
-                serde_json::from_slice(&request(&api, &path)?).map_err(|error| Failure::new(error.to_string()))?;
+                serde_json::from_slice(&body).map_err(|error| Failure::new(error.to_string()))?;
             count += cleared.count;
-            if count >= *wanted.get_or_insert(count + cleared.remaining) || cleared.count == 0 {
-                let sentence = format!("{count} dead letters of {} are {result}", printable(self.name));
-                return output::print_result(self.api.json, &json!({"name": self.name, "count": count}), sentence);
+            for warning in cleared.warnings {
+                *warnings.entry(warning.message).or_default() += warning.count;
             }
+            if count >= *wanted.get_or_insert(count + cleared.remaining) || cleared.count == 0 || cleared.remaining == 0
+            {
+                break;
+            }
+            query = cleared.next.map(|next| format!("?cursor={}", encode_segment(&next))).unwrap_or_default();
         }
+        let mut lines = vec![format!("{count} dead letters of {} are {result}", printable(self.name))];
+        lines.extend(warnings.iter().map(|(message, count)| format!("warning: {count} {}", printable(message))));
+        let mut summary = json!({"name": self.name, "count": count});
+        if !warnings.is_empty() {
+            summary["warnings"] =
+                warnings.into_iter().map(|(message, count)| json!(RetryWarning { count, message })).collect();
+        }
+        output::print_result(self.api.json, &summary, lines.join("\n"))
     }
 }
 

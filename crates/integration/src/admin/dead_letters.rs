@@ -1,11 +1,13 @@
 //! Lists, retries and deletes the dead letters of a sink or source.
 
-use super::scan;
+use super::{retry::RetryBatch, scan};
 use crate::{Integration, group_spools::GroupSpools, resync, retried_records, source::group_of};
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Advance, InboxMaintenance, Outcome, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
-use rollcall_resources::integration::{DeadLetter, DeadLetterAction, IntegrationError, Page, SourceDeadLetter};
+use rollcall_resources::integration::{
+    ClearedDeadLetters, DeadLetter, DeadLetterAction, IntegrationError, Page, SourceDeadLetter,
+};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -13,6 +15,10 @@ use tokio::time::Instant;
 const CLEAR_DURATION: Duration = Duration::from_secs(3);
 /// The size of the dead letters that one log entry moves back to the sink or source.
 const RETRY_BYTES: usize = 256 << 10;
+/// Nodes of an earlier format reject a cursor.
+const CURSOR_FORMAT: u8 = 8;
+const BACKLOG_WARNING: &str =
+    "not retried, because the sink has no space for their outputs; retry when its backlog is smaller";
 
 fn spool_of(node: &Integration, sink: &str) -> Result<SpoolId, IntegrationError> {
     node.sinks.load().contains_key(sink).then(|| SpoolId::DeadLetters(sink.into())).ok_or(IntegrationError::NotFound)
@@ -50,18 +56,31 @@ pub(super) async fn clear_of_source(
     node: &Integration,
     source: &str,
     action: DeadLetterAction,
-) -> Result<(u64, u64), IntegrationError> {
+) -> Result<ClearedDeadLetters, IntegrationError> {
     let (id, group) = source_spool(node, source).await?;
-    clear_spools(node, id, vec![group], action).await
+    clear_spools(node, id, vec![group], action, None).await
 }
 
 pub(super) async fn clear(
     node: &Integration,
     sink: &str,
     action: DeadLetterAction,
-) -> Result<(u64, u64), IntegrationError> {
+    cursor: Option<&str>,
+) -> Result<ClearedDeadLetters, IntegrationError> {
     let id = spool_of(node, sink)?;
-    clear_spools(node, id, GroupSpools::of_all(node).await?, action).await
+    // The operator may have corrected the rule on another node a moment ago.
+    if action == DeadLetterAction::Retry && !node.catch_up.include_committed().await {
+        return Err(IntegrationError::Unavailable);
+    }
+    clear_spools(node, id, GroupSpools::of_all(node).await?, action, cursor).await
+}
+
+/// Returns for each group the sequence number at which the dead letters ended when the first request began.
+fn ends(id: &SpoolId, groups: &[GroupSpools], cursor: Option<&str>) -> Option<Vec<u64>> {
+    let tails = groups.iter().map(|group| group.get(id).tail.sequence);
+    let Some(cursor) = cursor else { return Some(tails.collect()) };
+    (cursor.split('.').count() == groups.len()).then_some(())?;
+    tails.zip(cursor.split('.')).map(|(tail, end)| Some(tail.min(end.parse().ok()?))).collect()
 }
 
 async fn clear_spools(
@@ -69,40 +88,44 @@ async fn clear_spools(
     id: SpoolId,
     groups: Vec<GroupSpools>,
     action: DeadLetterAction,
-) -> Result<(u64, u64), IntegrationError> {
+    cursor: Option<&str>,
+) -> Result<ClearedDeadLetters, IntegrationError> {
     let (is_retry, deadline) = (action == DeadLetterAction::Retry, Instant::now() + CLEAR_DURATION);
-    let (mut handled, mut remaining) = (0, 0);
+    let ends = ends(&id, &groups, cursor).ok_or(IntegrationError::InvalidCursor)?;
+    let (mut cleared, mut lacks_space) = (ClearedDeadLetters::default(), false);
     let sink: Option<&str> = if let SpoolId::DeadLetters(name) = &id { Some(name) } else { None };
     let status_sink = sink.filter(|sink| resync::status_sinks(node).contains(*sink));
-    for group in groups {
+    let retried_sink = sink.filter(|_| is_retry);
+    for (group, &end) in groups.iter().zip(&ends) {
         let (spool, mut read) = (group.get(&id), group.pending(&id, RETRY_BYTES));
         let mut from = spool.head;
-        while from != spool.tail && Instant::now() < deadline {
-            let mut advance =
-                Advance { spool: id.clone(), number: spool.number, from, to: spool.tail, moved: Vec::new() };
-            let mut resyncs = Vec::new();
+        while from.sequence < end && Instant::now() < deadline {
+            let (mut letters, mut to, mut batch) = (Vec::new(), spool.tail, None);
             if is_retry || status_sink.is_some() {
                 read.offsets.start = from.offset;
                 let page =
                     read_spool(node.replication.groups(), &read).await.map_err(|_| IntegrationError::Unavailable)?;
-                let SpoolPage::Records(letters) = page else { break };
-                advance.to = letters.iter().fold(from, |position, letter| position.after(letter));
-                if is_retry {
-                    advance.moved = match sink {
-                        Some(sink) => retried_records::of_letters(node, sink, &letters).await?,
-                        None => letters.iter().cloned().map(Arc::new).collect(),
-                    };
+                let SpoolPage::Records(page) = page else { break };
+                letters = page;
+                letters.truncate(usize::try_from(end - from.sequence).unwrap_or(usize::MAX));
+                if let Some(sink) = retried_sink {
+                    batch = RetryBatch::plan(node, sink, &mut letters, deadline).await?;
+                    if batch.is_none() {
+                        lacks_space = true;
+                        break;
+                    }
                 }
-                // A retried event arrives after its client's later ones, and a deleted one never arrives.
-                if let Some(sink) = status_sink {
-                    resyncs = resync::requests_for(node, sink, resync::clients_of(&letters, is_retry));
-                }
+                to = letters.iter().fold(from, |position, letter| position.after(letter));
             }
-            let to = advance.to;
-            let change = SpoolChange::Advance(advance).with_resyncs(resyncs);
-            let change = match &id {
-                SpoolId::DeadLetters(sink) if is_retry => retried_records::mark(node, sink, change),
-                _ => change,
+            // A retried event arrives after its client's later ones, and a deleted one never arrives.
+            let resyncs = status_sink
+                .map_or_else(Vec::new, |sink| resync::requests_for(node, sink, resync::clients_of(&letters, is_retry)));
+            let mut advance = Advance { spool: id.clone(), number: spool.number, from, to, moved: Vec::new() };
+            let change = if let Some((sink, batch)) = retried_sink.zip(batch.as_mut()) {
+                retried_records::mark(node, sink, batch.change(node, sink, advance).await?.with_resyncs(resyncs))
+            } else {
+                advance.moved.extend(letters.into_iter().filter(|_| is_retry).map(Arc::new));
+                SpoolChange::Advance(advance).with_resyncs(resyncs)
             };
             let change = InboxMaintenance::Spool(Box::new(change));
             match node.replication.inboxes().propose_maintenance(group.group, change).await {
@@ -111,12 +134,20 @@ async fn clear_spools(
                 Ok(_) => break,
                 Err(_) => return Err(IntegrationError::Unavailable),
             }
+            if let Some(batch) = batch {
+                batch.add_warnings(&mut cleared.warnings);
+            }
         }
-        handled += from.sequence - spool.head.sequence;
-        remaining += spool.tail.sequence - from.sequence;
+        cleared.count += from.sequence - spool.head.sequence;
+        cleared.remaining += end.saturating_sub(from.sequence);
     }
-    if handled > 0 {
-        tracing::info!(spool = ?id, ?action, count = handled, "cleared dead letters");
+    if cleared.remaining > 0 && retried_sink.is_some() && node.replication.groups().can_write_format(CURSOR_FORMAT) {
+        cleared.next = Some(ends.iter().map(u64::to_string).collect::<Vec<_>>().join("."));
     }
-    Ok((handled, remaining))
+    if cleared.count > 0 {
+        tracing::info!(spool = ?id, ?action, count = cleared.count, "cleared dead letters");
+    } else if lacks_space {
+        cleared.warnings.insert(BACKLOG_WARNING.to_owned(), cleared.remaining);
+    }
+    Ok(cleared)
 }

@@ -4,6 +4,7 @@ mod blocking;
 mod connection_test;
 mod dead_letters;
 mod history;
+mod retry;
 mod rule_counts;
 mod scan;
 pub(crate) mod status;
@@ -15,9 +16,9 @@ use rollcall_inbox::SpoolId;
 use rollcall_resources::{
     HistoryKind, ResourceKind as _, SinkKind, SourceKind,
     integration::{
-        BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings, DeadLetter,
-        DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, Page, SinkStatus, SourceDeadLetter,
-        SourceStatus,
+        BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings,
+        DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, Page, SinkStatus,
+        SourceDeadLetter, SourceStatus,
     },
 };
 use rollcall_types::{ClientId, Record};
@@ -74,8 +75,13 @@ impl IntegrationAdmin for Integration {
         dead_letters::list(self, sink, cursor, limit).await
     }
 
-    async fn clear_dead_letters(&self, sink: &str, action: DeadLetterAction) -> Result<(u64, u64), IntegrationError> {
-        dead_letters::clear(self, sink, action).await
+    async fn clear_dead_letters(
+        &self,
+        sink: &str,
+        action: DeadLetterAction,
+        cursor: Option<&str>,
+    ) -> Result<ClearedDeadLetters, IntegrationError> {
+        dead_letters::clear(self, sink, action, cursor).await
     }
 
     async fn source_dead_letters(
@@ -91,7 +97,7 @@ impl IntegrationAdmin for Integration {
         &self,
         source: &str,
         action: DeadLetterAction,
-    ) -> Result<(u64, u64), IntegrationError> {
+    ) -> Result<ClearedDeadLetters, IntegrationError> {
         dead_letters::clear_of_source(self, source, action).await
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rollcall_api_model as api;
 use rollcall_cluster::AuditAction;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
-use rollcall_resources::integration::{DeadLetter, DeadLetterAction, Health, decode_record};
+use rollcall_resources::integration::{ClearedDeadLetters, DeadLetter, DeadLetterAction, Health, decode_record};
 
 fn state_of(is_enabled: bool, health: Health) -> (&'static str, Option<String>) {
     match health {
@@ -100,11 +100,11 @@ pub(crate) async fn dead_letters(call: &Call<'_>, name: &str) -> Result<Response
     ))
 }
 
-/// Appends a sink's dead letters to its spool again.
+/// Appends a sink's dead letters to its spool again. Rules that have failed or changed are evaluated again.
 #[utoipa::path(
     post,
     path = "/api/v1/sinks/{name}/dead-letters/retry",
-    params(("name" = String, Path)),
+    params(("name" = String, Path), ("cursor" = Option<String>, Query)),
     responses((status = 200, description = "success", body = api::ClearedDeadLetters)),
 )]
 pub(crate) async fn retry_dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
@@ -136,23 +136,30 @@ pub(super) async fn clear(
     action: DeadLetterAction,
 ) -> Result<Response<Bytes>, Problem> {
     // A caller that passes a limit expects fewer than all of them to be affected.
-    Parameters::parse_known(call.query.as_deref(), &[], "this call has no parameters; it applies to all dead letters")?;
+    let (known, unknown): (&[&str], _) = match (owner, action) {
+        (Owner::Sink, DeadLetterAction::Retry) => {
+            (&["cursor"], "the only parameter is cursor; this call applies to all dead letters")
+        }
+        _ => (&[], "this call has no parameters; it applies to all dead letters"),
+    };
+    let parameters = Parameters::parse_known(call.query.as_deref(), known, unknown)?;
     let integration = &call.deps.integration;
     let (dead, object) = match owner {
         Owner::Sink => (run(call, integration.sink_status(name)).await?.dead, name.to_owned()),
         Owner::Source => (run(call, integration.source_status(name)).await?.dead, format!("sources/{name}")),
     };
     if dead == 0 {
-        return Ok(json(StatusCode::OK, &api::ClearedDeadLetters { count: 0, remaining: 0 }));
+        return Ok(json(StatusCode::OK, &api::ClearedDeadLetters::default()));
     }
     let audited = match action {
         DeadLetterAction::Retry => AuditAction::RetryDeadLetters,
         DeadLetterAction::Delete => AuditAction::DeleteDeadLetters,
     };
     call.record_audit(audited, &object, &format!("{dead} dead letters")).await?;
-    let (count, remaining) = match owner {
-        Owner::Sink => run(call, integration.clear_dead_letters(name, action)).await?,
+    let ClearedDeadLetters { count, remaining, next, warnings } = match owner {
+        Owner::Sink => run(call, integration.clear_dead_letters(name, action, parameters.get("cursor"))).await?,
         Owner::Source => run(call, integration.clear_source_dead_letters(name, action)).await?,
     };
-    Ok(json(StatusCode::OK, &api::ClearedDeadLetters { count, remaining }))
+    let warnings = warnings.into_iter().map(|(message, count)| api::RetryWarning { count, message }).collect();
+    Ok(json(StatusCode::OK, &api::ClearedDeadLetters { count, remaining, next, warnings }))
 }

@@ -123,6 +123,17 @@ pub enum DeadLetterAction {
     Delete,
 }
 
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ClearedDeadLetters {
+    pub count: u64,
+    /// Those that were not handled in time.
+    pub remaining: u64,
+    /// Continues a retry, without the letters that have failed again since it began.
+    pub next: Option<String>,
+    /// Why a retry could not apply the current rule, and for how many letters.
+    pub warnings: BTreeMap<String, u64>,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page<T> {
     pub items: Vec<T>,
@@ -179,9 +190,13 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Page<DeadLetter>, IntegrationError>;
 
-    /// Retries or deletes the dead letters that exist now, for a limited time. Returns how many it has handled and how
-    /// many of them remain.
-    async fn clear_dead_letters(&self, sink: &str, action: DeadLetterAction) -> Result<(u64, u64), IntegrationError>;
+    /// Retries or deletes the dead letters that exist now, for a limited time.
+    async fn clear_dead_letters(
+        &self,
+        sink: &str,
+        action: DeadLetterAction,
+        cursor: Option<&str>,
+    ) -> Result<ClearedDeadLetters, IntegrationError>;
 
     async fn source_dead_letters(
         &self,
@@ -195,7 +210,7 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
         &self,
         source: &str,
         action: DeadLetterAction,
-    ) -> Result<(u64, u64), IntegrationError>;
+    ) -> Result<ClearedDeadLetters, IntegrationError>;
 
     /// Waits, with a timeout, until all inbox groups have followed the previous change of a sink.
     async fn wait_until_writable(&self, sink: &str) -> Result<(), IntegrationError>;

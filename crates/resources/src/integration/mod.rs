@@ -5,6 +5,7 @@ mod bridged_payload;
 mod connector;
 mod credentials;
 pub(crate) mod kinds;
+mod provenance;
 mod record;
 mod record_fields;
 mod redaction;
@@ -20,9 +21,9 @@ mod template;
 mod warnings;
 
 pub use admin::{
-    BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorSettings, DeadLetterAction, HistoryQuery,
-    IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page, RuleCounts, SinkStatus, SourceStatus,
-    TraceEvent, TraceStep,
+    BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, ConnectionHistory, ConnectorSettings, DeadLetterAction,
+    HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page, RuleCounts, SinkStatus,
+    SourceStatus, TraceEvent, TraceStep,
 };
 pub use bridged_payload::BridgedPayload;
 pub use connector::{
@@ -30,12 +31,15 @@ pub use connector::{
     VIA_PROPERTY, transfer_timeout,
 };
 pub use credentials::{Secret, TlsSettings};
-pub use record::{DeadLetter, decode_deliverable, decode_record, encode_record, encode_undeliverable, is_rule_output};
+pub use provenance::{Elements, Provenance, RuleInput};
+pub use record::{
+    DeadLetter, decode_deliverable, decode_record, edit_record, encode_record, encode_undeliverable, is_rule_output,
+};
 pub use record_fields::RecordFields;
 pub use republish::{COPIES_PROPERTY, OUTDATED_PROPERTY};
 pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;
-pub use rollcall_rule_sql::RuleError;
+pub use rollcall_rule_sql::{Iteration, RuleError};
 pub use rule::{
     CompiledRule, DIALECT_NOT_NAMED, RuleDialect, RuleOutput, RuleSettings, RuleStatement, sinks_of_event,
     status_sinks_of,

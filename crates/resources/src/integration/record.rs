@@ -2,10 +2,10 @@
 
 use rollcall_types::{EncodedRecord, Message, Record};
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 /// The typical size of an encoded record without its topic and payload.
-const OVERHEAD_BYTES: usize = 128;
+const OVERHEAD_BYTES: usize = 192;
 
 #[derive(Serialize, Deserialize)]
 enum Stored<'a> {
@@ -50,8 +50,8 @@ pub fn decode_record(encoded: &EncodedRecord) -> Option<Record> {
     }
 }
 
-/// Encodes a record that a sink moves to the dead letters instead of sending it, also after a retry. Earlier releases do
-/// the same with it, but report another reason.
+/// Encodes a record that a sink moves to the dead letters instead of sending it. Earlier releases do the same with it,
+/// but report another reason.
 #[must_use]
 pub fn encode_undeliverable(record: &Record, reason: String) -> EncodedRecord {
     DeadLetter { failed_at_ms: record.id.unix_ms(), reason, record: encode_record(record) }.encode()
@@ -64,6 +64,21 @@ pub fn decode_deliverable(encoded: &EncodedRecord) -> Result<Record, String> {
         Ok(Stored::DeadLetter(letter)) => Err(letter.into_owned().reason),
         Err(_) => Err("the stored record cannot be decoded".to_owned()),
     }
+}
+
+/// Changes the message of a deliverable record, and keeps its provenance.
+pub fn edit_record(encoded: &EncodedRecord, edit: impl FnOnce(&mut Message)) -> Option<EncodedRecord> {
+    let (Stored::Record(record), trailer) = postcard::take_from_bytes(&encoded.0).ok()? else { return None };
+    let mut record = record.into_owned();
+    edit(Arc::make_mut(&mut record.message));
+    let mut edited = encode_record(&record);
+    edited.0.extend_from_slice(trailer);
+    Some(edited)
+}
+
+/// Returns the bytes after the record, which the functions that decode it ignore.
+pub(super) fn trailer(encoded: &EncodedRecord) -> &[u8] {
+    postcard::take_from_bytes::<Stored<'_>>(&encoded.0).map(|(_, rest)| rest).unwrap_or_default()
 }
 
 /// Returns true if a message has the properties that a rule gives to its JSON output. A publisher can set them too, so

@@ -5,7 +5,7 @@ use crate::{InvalidResource, ResourceWarning, validate_resource_name};
 use rollcall_cluster::RESOURCES_FORMAT;
 use rollcall_contracts::event_schema::{EVENTS, EventSchema};
 use rollcall_contracts::{EventKind, is_event_topic};
-use rollcall_rule_sql::{Clause, Dialect, Options, Outcome, RuleError, Statement};
+use rollcall_rule_sql::{Clause, Dialect, Iteration, Options, Outcome, RuleError, Statement};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, sync::Arc};
@@ -18,6 +18,7 @@ const RULE_SQL_FORMAT: u8 = 8;
 /// The cost of a statement with loops or regular expressions, in simple statements.
 const EXPENSIVE_COST: usize = 64;
 const SINKS_MAX: usize = 16;
+const KEEP_INPUT_BYTES_MAX: u32 = 1 << 20;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -30,6 +31,11 @@ pub struct RuleSettings {
     pub dialect: Option<RuleDialect>,
     #[schema(min_items = 1)]
     pub sinks: Vec<String>,
+    /// The spool space per message for copies of its payload, one with each output. With a copy, the retry of a rejected
+    /// record can evaluate a corrected statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, maximum = 1_048_576)]
+    pub keep_input_bytes: Option<u32>,
     #[serde(default = "super::enabled_by_default")]
     #[schema(default = super::enabled_by_default)]
     pub enabled: bool,
@@ -51,12 +57,15 @@ pub struct CompiledRule {
     pub dialect: Option<RuleDialect>,
     pub statement: RuleStatement,
     pub sinks: Vec<Arc<str>>,
+    pub keep_input_bytes: Option<u32>,
+    /// A hash of the statement and its dialect, which is the same in every release.
+    pub fingerprint: u32,
 }
 
 impl RuleSettings {
     pub(crate) fn format_version(&self) -> u8 {
         let is_basic = RuleStatement::compile(&self.sql, self.dialect, "").is_ok_and(|rule| rule.parsed.is_basic());
-        if is_basic { RESOURCES_FORMAT } else { RULE_SQL_FORMAT }
+        if is_basic && self.keep_input_bytes.is_none() { RESOURCES_FORMAT } else { RULE_SQL_FORMAT }
     }
 
     pub(crate) fn compile(&self, name: String) -> Result<CompiledRule, InvalidResource> {
@@ -70,9 +79,29 @@ impl RuleSettings {
                 return Err(InvalidResource::new(format!("sinks[{index}]"), "must be the name of a sink, listed once"));
             }
         }
+        let keep_input_bytes = self.keep_input_bytes;
+        if keep_input_bytes > Some(KEEP_INPUT_BYTES_MAX) {
+            return Err(InvalidResource::new(
+                "keep_input_bytes",
+                format_args!("must be at most {KEEP_INPUT_BYTES_MAX}"),
+            ));
+        }
+        let fingerprint = fnv_1a(self.sql.bytes().chain(self.dialect.map(|dialect| dialect as u8)));
         let sinks = self.sinks.iter().map(|sink| sink.as_str().into()).collect();
-        Ok(CompiledRule { name, sql: self.sql.clone(), dialect: self.dialect, statement, sinks })
+        Ok(CompiledRule {
+            name,
+            sql: self.sql.clone(),
+            dialect: self.dialect,
+            statement,
+            sinks,
+            keep_input_bytes,
+            fingerprint,
+        })
     }
+}
+
+fn fnv_1a(bytes: impl Iterator<Item = u8>) -> u32 {
+    bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
 impl CompiledRule {
@@ -184,10 +213,10 @@ impl RuleStatement {
         self.parsed.condition().is_none() && self.parsed.passes_payload()
     }
 
-    /// Returns true if a message for which the statement fails becomes a dead letter. Format 7 skips such a message.
+    /// Returns true if the statement names no dialect, and uses only the syntax of format 7.
     #[must_use]
-    pub fn keeps_failed_messages(&self) -> bool {
-        !self.parsed.is_basic()
+    pub fn is_basic(&self) -> bool {
+        self.parsed.is_basic()
     }
 
     /// Estimates the work for each byte of a message, where a simple statement has 1.
@@ -198,7 +227,16 @@ impl RuleStatement {
 
     /// Evaluates the statement for a record whose topic matches.
     pub fn evaluate(&self, record: &RecordFields<'_>) -> Result<RuleOutput, RuleError> {
-        Ok(match self.parsed.evaluate(&record.input)? {
+        self.evaluate_elements(record, &mut Iteration::default())
+    }
+
+    /// Like [`Self::evaluate`], and reports what `FOREACH` did with each element.
+    pub fn evaluate_elements(
+        &self,
+        record: &RecordFields<'_>,
+        iteration: &mut Iteration<'_>,
+    ) -> Result<RuleOutput, RuleError> {
+        Ok(match self.parsed.evaluate_elements(&record.input, iteration)? {
             Outcome::Rejected(Clause::From) => RuleOutput::NotSelected,
             Outcome::Rejected(_) => RuleOutput::Filtered,
             Outcome::Unchanged => RuleOutput::Unchanged,

@@ -1,7 +1,8 @@
 //! Rules and sink templates over records, and the stored form of records.
 
 use rollcall_resources::integration::{
-    DeadLetter, RecordFields, RuleOutput, RuleStatement, SourceDeadLetter, SourceRecord, decode_record, encode_record,
+    DeadLetter, Elements, Provenance, RecordFields, RuleInput, RuleOutput, RuleStatement, SourceDeadLetter,
+    SourceRecord, decode_record, encode_record,
 };
 use rollcall_resources::{ResourceKind, ResourceWrite, SinkKind, SourceKind};
 use rollcall_test_stored_bytes::stored_in;
@@ -148,6 +149,26 @@ fn records_and_dead_letters_keep_their_bytes() {
     let stored: Vec<_> = stored_in(7, "records", &present).into_iter().map(EncodedRecord).collect();
     assert_eq!(stored, [letter.record.clone(), letter.encode()]);
     assert_eq!((decode_record(&stored[0]), DeadLetter::decode(&stored[1])), (Some(record), Some(letter)));
+}
+
+#[test]
+fn a_provenance_keeps_its_bytes_and_leaves_the_record_readable() {
+    let record = record("a/1", [0xff, 0]);
+    let kept = RuleInput::Kept { payload: b"in", utf8_payload: true, content_type: Some("c") };
+    let all = [RuleInput::Record, kept, RuleInput::NotKept].map(|input| Provenance {
+        rule: "r",
+        fingerprint: 300,
+        sinks: vec!["out".into()],
+        node: "n",
+        copies: 2,
+        user_properties: 1,
+        elements: Some(Elements { array_length: 5, indexes: vec![3] }),
+        input,
+    });
+    let encoded = all.iter().fold(encode_record(&record), |encoded, one| one.append_to(encoded));
+    assert_eq!(stored_in(8, "provenance", &[("record", encoded.0.clone())])[0], encoded.0);
+    assert!(Provenance::read_all(&encoded).eq(all));
+    assert_eq!(decode_record(&encoded), Some(record));
 }
 
 fn source_letter(payload: Vec<u8>) -> SourceDeadLetter {

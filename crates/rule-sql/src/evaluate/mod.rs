@@ -28,6 +28,18 @@ pub enum Outcome {
     Partial(Vec<Json>, RuleError),
 }
 
+/// Selects elements of the array of `FOREACH`, and receives their results. All indexes are ascending.
+#[derive(Debug, Default)]
+pub struct Iteration<'a> {
+    /// `None` selects all elements.
+    pub only: Option<&'a [usize]>,
+    /// The length of the array, or 0 if the evaluation has reached none.
+    pub length: usize,
+    /// The element of each record.
+    pub succeeded: Vec<usize>,
+    pub failed: Vec<usize>,
+}
+
 /// The clause that left a message without a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Clause {
@@ -68,7 +80,12 @@ struct Evaluator<'a> {
     is_where: bool,
 }
 
-pub(crate) fn evaluate(tree: &Tree, rule: &str, input: &Input<'_>) -> Evaluated<Outcome> {
+pub(crate) fn evaluate(
+    tree: &Tree,
+    rule: &str,
+    input: &Input<'_>,
+    iteration: &mut Iteration<'_>,
+) -> Evaluated<Outcome> {
     // `WHERE` has a work limit of its own.
     let [main, filter] = [false, true].map(|is_where| Evaluator {
         tree,
@@ -83,7 +100,7 @@ pub(crate) fn evaluate(tree: &Tree, rule: &str, input: &Input<'_>) -> Evaluated<
         }
     }
     if let Some(each) = &tree.for_each {
-        return main.for_each(each, &filter, variables);
+        return main.for_each(each, &filter, variables, iteration);
     }
     let (scope, mut outputs) = (Scope::of(&variables), Object::new());
     let (before, after) = tree.select.split_at(tree.names.outputs_before_where);
@@ -116,7 +133,13 @@ impl Evaluator<'_> {
         condition.map_or(Ok(true), |condition| Ok(self.truth(condition, scope)? == Some(true)))
     }
 
-    fn for_each(&self, each: &ForEach, filter: &Self, mut variables: Object) -> Evaluated<Outcome> {
+    fn for_each(
+        &self,
+        each: &ForEach,
+        filter: &Self,
+        mut variables: Object,
+        iteration: &mut Iteration<'_>,
+    ) -> Evaluated<Outcome> {
         let array = match each.array.is_payload() && !variables.contains_key("payload") {
             true => self.payload_json().cloned(),
             false => self.value(&each.array, Scope::of(&variables)),
@@ -131,7 +154,11 @@ impl Evaluator<'_> {
         };
         let (mut records, envelope_bytes) = (Vec::new(), self.context.input.envelope_bytes());
         let (mut rejected_by, mut failure) = (Clause::InCase, None);
-        for item in items.iter() {
+        iteration.length = items.len();
+        for (index, item) in items.iter().enumerate() {
+            if iteration.only.is_some_and(|only| only.binary_search(&index).is_err()) {
+                continue;
+            }
             self.context.work.spend(each.variable.len())?;
             variables.insert(each.variable.clone(), item.clone());
             let scope = Scope::of(&variables);
@@ -146,12 +173,16 @@ impl Evaluator<'_> {
                 Ok(Some(output)) => {
                     self.context.work.spend(envelope_bytes)?;
                     records.push(output.to_json(self.tree.dialect));
+                    iteration.succeeded.push(index);
                 }
                 // In EMQX, one element fails the whole message.
                 Err(error) if error == RuleError::OverWorkLimit || self.tree.dialect == Dialect::Emqx => {
                     return Err(error);
                 }
-                Err(error) => failure = failure.or(Some(error)),
+                Err(error) => {
+                    iteration.failed.push(index);
+                    failure = failure.or(Some(error));
+                }
             }
         }
         match (failure, records.is_empty()) {

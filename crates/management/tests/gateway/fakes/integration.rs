@@ -6,9 +6,9 @@ use rollcall_contracts::{
 };
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_resources::integration::{
-    BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings, DeadLetter,
-    DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page, SinkStatus,
-    SourceDeadLetter, SourceStatus,
+    BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings,
+    DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page,
+    SinkStatus, SourceDeadLetter, SourceStatus,
 };
 use rollcall_types::{ClientId, MessageId, NodeId, PartitionId, Record};
 
@@ -52,7 +52,12 @@ impl IntegrationAdmin for Unconfigured {
         Err(IntegrationError::NotFound)
     }
 
-    async fn clear_dead_letters(&self, _: &str, _: DeadLetterAction) -> Result<(u64, u64), IntegrationError> {
+    async fn clear_dead_letters(
+        &self,
+        _: &str,
+        _: DeadLetterAction,
+        _: Option<&str>,
+    ) -> Result<ClearedDeadLetters, IntegrationError> {
         Err(IntegrationError::NotFound)
     }
 
@@ -65,7 +70,11 @@ impl IntegrationAdmin for Unconfigured {
         Err(IntegrationError::NotFound)
     }
 
-    async fn clear_source_dead_letters(&self, _: &str, _: DeadLetterAction) -> Result<(u64, u64), IntegrationError> {
+    async fn clear_source_dead_letters(
+        &self,
+        _: &str,
+        _: DeadLetterAction,
+    ) -> Result<ClearedDeadLetters, IntegrationError> {
         Err(IntegrationError::NotFound)
     }
 

@@ -124,10 +124,12 @@ fn dead_letters_leave_space_for_healthy_records(cluster: &Cluster) {
     connect(cluster, "spared", "SELECT 1 div payload.n AS n, payload.to AS to, payload.pad AS pad FROM 'spare'", &sink);
     let (mut publisher, _) = arrive(cluster, 0, &user_connect(Version::V5, "faulty"));
     let mut is_accepted = |n: u32, level: &str| {
-        let payload = json!({"n": n, "to": level, "pad": "x".repeat(4_000)}).to_string();
+        let payload = json!({"n": n, "to": level, "pad": "x".repeat(2_000)}).to_string();
         publisher.publish_acknowledged("spare", payload.as_bytes(), false).unwrap() < 0x80
     };
-    assert!((0..18).all(|_| is_accepted(0, "a")), "a failure of the rule rejects no message");
+    let failed = (0..36).filter(|_| is_accepted(0, "a")).count();
+    assert!((1..36).contains(&failed), "failures of the rule stop before the limit");
+    await_sink(cluster, "spared", WITHIN, |status| status["dead"] == failed);
     assert!((0..18).any(|_| !is_accepted(1, "#")), "invalid topics stop before the limit");
     assert!(is_accepted(1, "a"));
     await_sink(cluster, "spared", WITHIN, |status| status["delivered"] == 1);

@@ -1,6 +1,6 @@
 // The dead letters of a sink or source.
 
-import { request } from "../../api/http.js";
+import { query, request } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { showForm } from "../../ui/dialog.js";
 import { number, plural, time } from "../../ui/format.js";
@@ -22,8 +22,20 @@ export function DeadLetters({ path, count, retryEffect, column }) {
   /** @type {(label: string, intro: string, method: "POST" | "DELETE", suffix: "" | "/retry") => Html} */
   const action = (label, intro, method, suffix) => {
     const submit = async () => {
-      const { count: processed, remaining } = await request(`${path}/dead-letters${suffix}`, { method });
-      return `Processed ${plural(processed, "dead letter")}.${remaining ? ` ${number(remaining)} remain; repeat the action.` : ""}`;
+      /** @type {Api.ClearedDeadLetters} */
+      let cleared = await request(`${path}/dead-letters${suffix}`, { method });
+      let processed = cleared.count;
+      const warnings = new Map((cleared.warnings ?? []).map((one) => [one.message, one.count]));
+      while (cleared.next && cleared.count) {
+        cleared = await request(`${path}/dead-letters/retry${query({ cursor: cleared.next })}`, { method: "POST" });
+        processed += cleared.count;
+        for (const one of cleared.warnings ?? []) warnings.set(one.message, (warnings.get(one.message) ?? 0) + one.count);
+      }
+      return [
+        `Processed ${plural(processed, "dead letter")}.`,
+        ...[...warnings].map(([message, letters]) => `${number(letters)} ${message}.`),
+        ...(cleared.remaining ? [`${number(cleared.remaining)} remain; repeat the action.`] : []),
+      ].join(" ");
     };
     const confirm = () => showForm({ title: `${label} dead letters?`, intro, label, danger: method === "DELETE", submit });
     return html`<${Button} needs="operator" disabled=${!count} onClick=${confirm}>${label}<//>`;

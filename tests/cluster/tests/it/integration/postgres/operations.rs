@@ -31,12 +31,40 @@ fn the_example_of_the_manual_works(cluster: &Cluster, server: &Postgres) {
     assert!(saved.contains(r#"has no output \"ts\""#), "{saved}");
 }
 
+fn a_retry_evaluates_the_corrected_rule(cluster: &Cluster, server: &Postgres) {
+    server.query("CREATE TABLE parts (clientid text, n int CHECK (n <> 10))");
+    let link = proxy_to(server.address());
+    let sql = |n: &str| format!("FOREACH payload DO clientid, {n} AS n FROM 'parts'");
+    connect(cluster, "parts", &sql("10 div item"), &sink_at(&link.address.to_string(), "parts"));
+    let mut device = Client::clean(cluster, 0, "press");
+    // The rule fails for 0, and the database rejects the output for 1.
+    for payload in ["[0,0,0]", "[0,1,2]"] {
+        device.publish(Publish::new("parts", payload).at(1, 1));
+    }
+    await_sink(cluster, "parts", RECOVERY, |status| status["dead"] == 3 && status["delivered"] == 1);
+    let retried = api(cluster, 0, "POST", "sinks/parts/dead-letters/retry", &Value::Null).text();
+    assert!(retried.contains("division by zero"), "{retried}");
+    await_sink(cluster, "parts", RECOVERY, |status| status["dead"] == 3 && status["pending"] == 0);
+
+    put(cluster, "rules/parts", &json!({"sql": sql("100 + item"), "sinks": ["parts"]}));
+    link.cut_at_response(COMMIT_REPLY);
+    run(cluster, 0, &["sinks", "retry-dead-letters", "parts"]);
+    await_sink(cluster, "parts", RECOVERY, |status| status["accepted"] == 6 && status["delivered"] == 6);
+    assert!(link.has_cut());
+    await_result(
+        server,
+        "SELECT clientid, array_agg(n ORDER BY n) FROM parts GROUP BY 1",
+        "press|{5,100,100,100,100,101}",
+    );
+}
+
 #[test]
 fn retries_skips_and_a_recreated_sink_write_each_row_once() {
     let Some(server) = Postgres::start("operating a PostgreSQL sink", &PostgresOptions::default()) else { return };
     server.query(&format!("{TABLE}; ALTER TABLE readings ADD CONSTRAINT positive CHECK (n > 0)"));
     let cluster = &start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
     the_example_of_the_manual_works(cluster, &server);
+    a_retry_evaluates_the_corrected_rule(cluster, &server);
     let link = proxy_to(server.address());
     let sink = sink_at(&link.address.to_string(), "readings");
     connect(cluster, "db", RULE, &sink);

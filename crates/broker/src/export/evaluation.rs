@@ -1,0 +1,158 @@
+//! Evaluates one rule for one message, and encodes its outputs and failures with their provenance.
+
+use super::withheld::sink_names;
+use rollcall_inbox::SpoolId;
+use rollcall_resources::integration::{
+    CompiledRule, CompiledSink, Elements, Iteration, Provenance, RecordFields, RuleError, RuleInput, RuleOutput,
+    SinkTarget, encode_record, encode_undeliverable,
+};
+use rollcall_types::{EncodedRecord, Message, MessageProperties, Record};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+/// The defaults of `keep_input_bytes`.
+const KEPT_BYTES: usize = 4 << 10;
+const KEPT_BYTES_FOREACH: usize = 16 << 10;
+/// For a rule that format 7 could store. Its operator has sized the spools for the outputs alone.
+const KEPT_BYTES_BASIC: usize = 256;
+
+pub(super) type Sinks = BTreeMap<Arc<str>, Arc<CompiledSink>>;
+
+/// What all rules share for one message.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) record: &'a Record,
+    pub(super) node: &'a str,
+    /// See [`Provenance::copies`].
+    pub(super) copies: usize,
+    pub(super) has_format_8: bool,
+}
+
+impl<'a> Context<'a> {
+    fn provenance(self, rule: &'a CompiledRule) -> Provenance<'a> {
+        Provenance {
+            rule: &rule.name,
+            fingerprint: rule.fingerprint,
+            sinks: Vec::new(),
+            node: self.node,
+            copies: self.copies,
+            user_properties: self.record.message.properties.user.len(),
+            elements: None,
+            input: RuleInput::Record,
+        }
+    }
+
+    /// Encodes the message itself. Each of the rules that pass it on comes with the range of its sinks in `spools`.
+    pub(super) fn encode_unchanged(
+        self,
+        rules: &[(&'a CompiledRule, Range<usize>)],
+        spools: &[SpoolId],
+    ) -> EncodedRecord {
+        rules.iter().fold(encode_record(self.record), |encoded, (rule, own)| {
+            let sinks = if rules.len() > 1 { sink_names(&spools[own.clone()]).collect() } else { Vec::new() };
+            self.append(encoded, &Provenance { sinks, ..self.provenance(rule) })
+        })
+    }
+
+    fn append(self, encoded: EncodedRecord, provenance: &Provenance<'_>) -> EncodedRecord {
+        if self.has_format_8 { provenance.append_to(encoded) } else { encoded }
+    }
+}
+
+pub(super) struct Evaluation<'a> {
+    context: Context<'a>,
+    rule: &'a CompiledRule,
+    only: Option<&'a Elements>,
+    iteration: Iteration<'a>,
+    pub(super) output: Result<RuleOutput, RuleError>,
+}
+
+impl<'a> Evaluation<'a> {
+    pub(super) fn new(
+        context: Context<'a>,
+        rule: &'a CompiledRule,
+        fields: &RecordFields<'_>,
+        only: Option<&'a Elements>,
+    ) -> Self {
+        let mut iteration = Iteration { only: only.map(|only| only.indexes.as_slice()), ..Iteration::default() };
+        let output = rule.statement.evaluate_elements(fields, &mut iteration);
+        Evaluation { context, rule, only, iteration, output }
+    }
+
+    pub(super) fn error(&self) -> Option<&RuleError> {
+        match &self.output {
+            Ok(RuleOutput::Partial(_, error)) | Err(error) => Some(error),
+            Ok(_) => None,
+        }
+    }
+
+    /// Returns true if the selected elements are not from the array that the statement reads.
+    pub(super) fn reads_another_array(&self) -> bool {
+        self.only.is_some_and(|only| only.array_length != self.iteration.length)
+    }
+
+    fn elements(&self, indexes: Vec<usize>) -> Elements {
+        Elements { array_length: self.iteration.length, indexes }
+    }
+
+    pub(super) fn failure_reason(&self) -> Option<String> {
+        let part =
+            if self.output.is_ok() || self.only.is_some() { "some elements of this message" } else { "this message" };
+        self.error().map(|error| format!("rule {:?} failed for {part}: {error}", self.rule.name))
+    }
+
+    /// Returns the dead letter for the elements that have failed, or for the whole message.
+    pub(super) fn failure_letter(&self, reason: String) -> EncodedRecord {
+        let elements =
+            if self.output.is_ok() { Some(self.elements(self.iteration.failed.clone())) } else { self.only.cloned() };
+        let provenance = Provenance { elements, ..self.context.provenance(self.rule) };
+        self.context.append(encode_undeliverable(self.context.record, reason), &provenance)
+    }
+
+    /// Returns the records that differ from the message. The id of each depends on its element, so a retry keeps it.
+    pub(super) fn outputs(&self, sinks: &Sinks) -> impl Iterator<Item = (Record, EncodedRecord)> {
+        let (record, payloads) =
+            (self.context.record, self.output.as_ref().map(RuleOutput::payloads).unwrap_or_default());
+        let Message { payload, properties, .. } = &*record.message;
+        let input = if self.keeps(payload.len().saturating_mul(payloads.len()), sinks) {
+            RuleInput::Kept {
+                payload,
+                utf8_payload: properties.utf8_payload,
+                content_type: properties.content_type.as_deref(),
+            }
+        } else {
+            RuleInput::NotKept
+        };
+        payloads.into_iter().enumerate().map(move |(position, json)| {
+            let index = self.iteration.succeeded.get(position).copied();
+            let output = Record { id: record.id.of_record(index.unwrap_or(0) as u64), ..with_json(record, json) };
+            let elements = index.map(|index| self.elements(vec![index]));
+            let provenance = Provenance { elements, input, ..self.context.provenance(self.rule) };
+            let encoded = self.context.append(encode_record(&output), &provenance);
+            (output, encoded)
+        })
+    }
+
+    fn keeps(&self, bytes: usize, sinks: &Sinks) -> bool {
+        let needs_format_8 = |name: &Arc<str>| {
+            sinks
+                .get(name)
+                .is_some_and(|sink| matches!(sink.target, SinkTarget::Postgres(_) | SinkTarget::Republish(_)))
+        };
+        match self.rule.keep_input_bytes {
+            Some(limit) => bytes <= limit as usize,
+            None if bytes <= KEPT_BYTES_BASIC => true,
+            None if self.iteration.length > 0 => bytes <= KEPT_BYTES_FOREACH,
+            None => {
+                bytes <= KEPT_BYTES && (!self.rule.statement.is_basic() || self.rule.sinks.iter().any(needs_format_8))
+            }
+        }
+    }
+}
+
+/// Returns the record with a rule's output as its payload.
+fn with_json(record: &Record, payload: Vec<u8>) -> Record {
+    let Message { ref topic, qos, retain, ref properties, .. } = *record.message;
+    let content_type = Some("application/json".to_owned());
+    let properties = MessageProperties { utf8_payload: true, content_type, ..properties.clone() };
+    Record { message: Arc::new(Message { topic: topic.clone(), payload, qos, retain, properties }), ..record.clone() }
+}
