@@ -1,7 +1,7 @@
 //! What a sink or source needs from its node: its identity, secrets and TLS configuration.
 
 use parking_lot::Mutex;
-use rollcall_outbound_tls::{ClientTls, TlsError, repair_stored_pem};
+use rollcall_outbound_tls::{ClientTls, TlsError, Verification, repair_stored_pem};
 use rollcall_resources::integration::{ConnectorError, Secret, TlsSettings};
 use std::{
     path::{Path, PathBuf},
@@ -30,10 +30,19 @@ impl Context {
     }
 
     pub(crate) fn tls(&self, settings: &TlsSettings) -> Result<ClientTls, ConnectorError> {
+        self.tls_with_verification(settings, Verification::ChainAndName)
+    }
+
+    pub(crate) fn tls_with_verification(
+        &self,
+        settings: &TlsSettings,
+        verification: Verification,
+    ) -> Result<ClientTls, ConnectorError> {
         let read = |secret: Option<&Secret>| secret.map(|secret| self.pem(secret)).transpose();
         let ca = read(settings.ca.as_ref())?;
         let (chain, key) = (read(settings.certificate.as_ref())?, read(settings.key.as_ref())?);
-        ClientTls::new(ca.as_deref(), chain.as_deref().zip(key.as_deref())).map_err(|error| {
+        let identity = chain.as_deref().zip(key.as_deref());
+        ClientTls::with_verification(ca.as_deref(), identity, verification).map_err(|error| {
             let field = match error {
                 TlsError::Authorities(_) => "tls.ca",
                 TlsError::Certificate(_) => "tls.certificate",

@@ -6,6 +6,7 @@
 
 pub mod certificate_error;
 mod verifier;
+mod version_one;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_text_files::{Pem, PemError};
@@ -56,6 +57,25 @@ pub struct ClientIdentity {
     pub key: String,
 }
 
+/// What a client verifies about the server's certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verification {
+    ChainAndName,
+    Chain,
+    Nothing,
+}
+
+impl Verification {
+    #[must_use]
+    pub fn new(verifies_chain: bool, verifies_name: bool) -> Self {
+        match (verifies_chain, verifies_name) {
+            (_, true) => Verification::ChainAndName,
+            (true, false) => Verification::Chain,
+            (false, false) => Verification::Nothing,
+        }
+    }
+}
+
 /// The validated TLS settings of a client.
 pub struct ClientTls {
     pub config: ClientConfig,
@@ -68,14 +88,30 @@ pub struct ClientTls {
 impl ClientTls {
     /// `authorities` replace the public ones. `identity` is a certificate chain and its key. All are PEM.
     pub fn new(authorities: Option<&[u8]>, identity: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
+        Self::with_verification(authorities, identity, Verification::ChainAndName)
+    }
+
+    /// [`Verification::Chain`] needs `authorities`, because anyone can get a certificate from a public one.
+    pub fn with_verification(
+        authorities: Option<&[u8]>,
+        identity: Option<(&[u8], &[u8])>,
+        verification: Verification,
+    ) -> Result<Self, TlsError> {
+        if verification == Verification::Chain && authorities.is_none() {
+            return Err(TlsError::Authorities("an authority is required if the host name is not verified".to_owned()));
+        }
         let authorities = authorities.map(Certificates::parse).transpose();
         let authorities = authorities.map_err(|error| TlsError::Authorities(error.to_string()))?;
         let roots = root_store(authorities.as_ref()).map_err(|error| TlsError::Authorities(error.to_string()))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
+        let roots = Arc::new(roots);
+        let standard = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
         let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {
             standard: standard.map_err(|error| TlsError::Authorities(error.to_string()))?,
             authorities: authorities.as_ref().map(|given| given.der.clone()).unwrap_or_default(),
+            roots,
+            algorithms: provider.signature_verification_algorithms,
+            verification,
         });
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

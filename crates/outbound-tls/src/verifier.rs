@@ -3,13 +3,15 @@
 //! `openssl req -x509` marks a self-signed certificate as an authority, which rustls rejects for a server. Accepting it
 //! extends no trust: the holder of its key could issue any certificate.
 
+use crate::{Verification, version_one::VersionOne};
 use rustls::{
-    CertificateError, DigitallySignedStruct, Error, SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
+    crypto::WebPkiSupportedAlgorithms,
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
@@ -21,6 +23,9 @@ pub(crate) struct Verifier {
     pub(crate) standard: Arc<WebPkiServerVerifier>,
     /// Empty if the public authorities are trusted.
     pub(crate) authorities: Vec<CertificateDer<'static>>,
+    pub(crate) roots: Arc<RootCertStore>,
+    pub(crate) algorithms: WebPkiSupportedAlgorithms,
+    pub(crate) verification: Verification,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -32,15 +37,31 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if self.verification == Verification::Nothing {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let verifies_name = self.verification == Verification::ChainAndName;
         if self.authorities.iter().any(|authority| authority[..] == certificate[..])
             && let Ok((_, parsed)) = parse_x509_certificate(certificate)
             && parsed.is_ca()
         {
             check_validity_and_purpose(&parsed, now)?;
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            if verifies_name {
+                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            }
             return Ok(ServerCertVerified::assertion());
         }
-        self.standard.verify_server_cert(certificate, intermediates, name, ocsp_response, now)
+        if verifies_name {
+            return self.standard.verify_server_cert(certificate, intermediates, name, ocsp_response, now);
+        }
+        if let Some(old) = VersionOne::parse(certificate) {
+            check_validity_and_purpose(&old.0, now)?;
+            old.verify_issuer(&self.authorities, &self.algorithms)?;
+        } else {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
+        }
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -49,7 +70,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls12_signature(message, certificate, signature)
+        match VersionOne::parse(certificate) {
+            Some(old) => old.verify_tls12_signature(message, signature, &self.algorithms),
+            None => self.standard.verify_tls12_signature(message, certificate, signature),
+        }
     }
 
     fn verify_tls13_signature(
@@ -58,7 +82,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls13_signature(message, certificate, signature)
+        match VersionOne::parse(certificate) {
+            Some(old) => old.verify_tls13_signature(message, signature, &self.algorithms),
+            None => self.standard.verify_tls13_signature(message, certificate, signature),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -31,25 +31,34 @@ pub(crate) enum State {
     Abandoned,
 }
 
-/// When each server, by its index in the URL, last failed to respond. A successful connect removes it.
-pub(crate) type SilentServers = Mutex<BTreeMap<usize, Instant>>;
+/// What earlier connects have found. A server is identified by its index in the URL.
+#[derive(Default)]
+pub(crate) struct ServerHistory {
+    /// When each server last failed to respond. A successful connect removes it.
+    silent: Mutex<BTreeMap<usize, Instant>>,
+    /// It is tried first, because a former primary may start again as a writable server.
+    primary: Mutex<Option<usize>>,
+}
 
 pub struct Connection {
     wire: Wire,
+    /// A pooler announces an invented one.
+    pub(crate) process_id: i32,
     pub(crate) state: State,
 }
 
 impl Connection {
     /// Uses the first suitable server. Each gets a share of the time, so that a silent one does not hide the others.
     pub async fn connect(config: &Config) -> Result<Self, Error> {
-        Self::connect_avoiding(config, &SilentServers::default()).await
+        Self::connect_avoiding(config, &ServerHistory::default()).await
     }
 
     /// Tries the silent servers last.
-    pub(crate) async fn connect_avoiding(config: &Config, silent: &SilentServers) -> Result<Self, Error> {
+    pub(crate) async fn connect_avoiding(config: &Config, history: &ServerHistory) -> Result<Self, Error> {
+        let (silent, primary, mut is_full) = (&history.silent, *history.primary.lock(), false);
         let (started, servers, mut problems) = (Instant::now(), &config.url.servers, Vec::new());
         let mut order: Vec<_> = servers.iter().enumerate().collect();
-        order.sort_by_cached_key(|(index, _)| silent.lock().get(index).copied());
+        order.sort_by_cached_key(|(index, _)| (silent.lock().get(index).copied(), Some(*index) != primary));
         let (target, mut fallback) = (config.url.target_session, None);
         for (tried, (index, server)) in order.into_iter().enumerate() {
             if fallback.is_some() && silent.lock().get(&index).is_some_and(|at| at.elapsed() < STANDBY_RETRY_DELAY) {
@@ -63,6 +72,10 @@ impl Connection {
                 Ok((connection, is_suitable)) => {
                     silent.lock().remove(&index);
                     let problem = match target {
+                        TargetSession::Primary | TargetSession::ReadWrite if is_suitable => {
+                            *history.primary.lock() = Some(index);
+                            return Ok(connection);
+                        }
                         _ if is_suitable => return Ok(connection),
                         TargetSession::PreferStandby => {
                             fallback.get_or_insert(connection);
@@ -79,16 +92,19 @@ impl Connection {
                     if began.elapsed() >= SLOW_FAILURE.min(limit) {
                         silent.lock().insert(index, began);
                     }
+                    is_full |= matches!(&error, Error::Server(error) if error.is_connection_limit());
                     problems.push(startup::explain(error, server, limit));
                 }
             }
         }
-        fallback.ok_or_else(|| Error::Connection(problems.join("; ")))
+        let error = if is_full { Error::TooManyConnections } else { Error::Connection };
+        fallback.ok_or_else(|| error(problems.join("; ")))
     }
 
     /// Also returns whether the server matches `target_session_attrs`.
     async fn open(config: &Config, server: &Server, limit: Duration) -> Result<(Self, bool), Error> {
-        let mut connection = Connection { wire: startup::open(config, server, limit).await?, state: State::Idle };
+        let (wire, process_id) = startup::open(config, server, limit).await?;
+        let mut connection = Connection { wire, process_id, state: State::Idle };
         // A pooler does not pass on the parameters with which a server reports this.
         let condition = match config.url.target_session {
             // PgBouncer accepts logins while its database is down.

@@ -1,7 +1,7 @@
 //! Parses a connection URL in the form that libpq uses.
 
 use percent_encoding::percent_decode_str;
-use std::{fmt, net::IpAddr, time::Duration};
+use std::{fmt, net::IpAddr, num::NonZeroU8, time::Duration};
 use url::{Host, Url};
 
 const PORT_DEFAULT: u16 = 5432;
@@ -11,8 +11,11 @@ const HOSTS_MAX: usize = 8;
 const EXPECTED: &str = "expected postgres://USER@HOST:PORT[,HOST:PORT]/DATABASE; percent-encode special characters";
 const OTHER_TARGET: &str =
     "target_session_attrs must be any, primary, standby, prefer-standby, read-write or read-only";
-const OTHER_PARAMETER: &str =
-    "remove all parameters except sslmode, application_name, connect_timeout and target_session_attrs";
+const OTHER_SSL_MODE: &str =
+    "sslmode must be verify-full, require, verify-ca, no-verify or disable; Rollcall never falls back to plain text";
+/// They tune other clients, and change neither the destination nor the security of a connection.
+const IGNORED_PARAMETERS: &str = "client_encoding fallback_application_name keepalives keepalives_count keepalives_idle \
+keepalives_interval pgbouncer pool_timeout sslcompression sslnegotiation sslsni supa tcp_user_timeout uselibpqcompat";
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Server {
@@ -56,6 +59,15 @@ pub enum TargetSession {
     PreferStandby,
 }
 
+/// The values of `sslmode`, from the weakest to the strongest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum SslMode {
+    Disable,
+    NoVerify,
+    VerifyCa,
+    VerifyFull,
+}
+
 /// It has no `Debug`, because it may hold a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DatabaseUrl {
@@ -66,8 +78,14 @@ pub struct DatabaseUrl {
     pub database: Option<String>,
     pub user: Option<String>,
     pub password: Option<String>,
-    /// Set if the URL has an `sslmode`.
-    pub tls: Option<bool>,
+    pub ssl_mode: Option<SslMode>,
+    /// `sslrootcert`, `sslcert` and `sslkey`.
+    pub tls_files: [Option<String>; 3],
+    pub requires_channel_binding: bool,
+    /// Command-line options for the server. Some providers choose the tenant by them.
+    pub options: Option<String>,
+    /// Replaces the limit that follows the server's free connections.
+    pub connection_limit: Option<NonZeroU8>,
     pub application_name: Option<String>,
     /// It can only shorten the caller's timeout.
     pub connect_timeout: Option<Duration>,
@@ -90,33 +108,78 @@ impl DatabaseUrl {
             database: decode(url.path().trim_matches('/'))?,
             user: decode(url.username())?,
             password: decode(url.password().unwrap_or_default())?,
-            tls: None,
+            ssl_mode: None,
+            tls_files: Default::default(),
+            requires_channel_binding: false,
+            options: None,
+            connection_limit: None,
             application_name: None,
             connect_timeout: None,
         };
-        for (name, value) in url.query_pairs() {
-            match (&*name, &*value) {
-                ("sslmode", "disable") => parsed.tls = Some(false),
-                ("sslmode", "require" | "verify-ca" | "verify-full") => parsed.tls = Some(true),
-                ("sslmode", _) => return Err("sslmode must be verify-full or disable".to_owned()),
-                ("application_name", name) => parsed.application_name = Some(name.replace('\0', "")),
-                ("connect_timeout", seconds) => {
-                    let seconds = seconds.parse().map_err(|_| "connect_timeout must be a number of seconds")?;
-                    parsed.connect_timeout = (seconds > 0).then(|| Duration::from_secs(seconds));
-                }
-                ("target_session_attrs", "any") => parsed.target_session = TargetSession::Any,
-                ("target_session_attrs", "primary") => parsed.target_session = TargetSession::Primary,
-                ("target_session_attrs", "read-write") => parsed.target_session = TargetSession::ReadWrite,
-                ("target_session_attrs", "standby") => parsed.target_session = TargetSession::Standby,
-                ("target_session_attrs", "read-only") => parsed.target_session = TargetSession::ReadOnly,
-                ("target_session_attrs", "prefer-standby") => parsed.target_session = TargetSession::PreferStandby,
-                ("target_session_attrs", _) => {
-                    return Err(OTHER_TARGET.to_owned());
-                }
-                _ => return Err(OTHER_PARAMETER.to_owned()),
+        for (index, (name, value)) in url.query_pairs().enumerate() {
+            if !parsed.set_security(&name, &value)? && !parsed.set_session(&name, &value)? {
+                // The name could be a part of a password.
+                return Err(format!("parameter {} after the ? is not supported; remove it", index + 1));
             }
         }
+        if parsed.requires_channel_binding && parsed.ssl_mode == Some(SslMode::Disable) {
+            return Err("channel_binding=require cannot be used with sslmode=disable".to_owned());
+        }
         Ok(parsed)
+    }
+
+    /// Returns false for another parameter.
+    fn set_security(&mut self, name: &str, value: &str) -> Result<bool, &'static str> {
+        match (name, value) {
+            ("sslmode", "disable") => self.ssl_mode = Some(SslMode::Disable),
+            ("sslmode", "no-verify") => self.ssl_mode = Some(SslMode::NoVerify),
+            ("sslmode", "verify-ca") => self.ssl_mode = Some(SslMode::VerifyCa),
+            ("sslmode", "require" | "verify-full") => self.ssl_mode = Some(SslMode::VerifyFull),
+            ("sslmode", _) => return Err(OTHER_SSL_MODE),
+            ("ssl", "true" | "require") | ("sslrootcert", "system") => {
+                self.ssl_mode = self.ssl_mode.or(Some(SslMode::VerifyFull))
+            }
+            ("sslrootcert", path) => self.tls_files[0] = Some(path.to_owned()),
+            ("sslcert", path) => self.tls_files[1] = Some(path.to_owned()),
+            ("sslkey", path) => self.tls_files[2] = Some(path.to_owned()),
+            ("channel_binding", "require") => self.requires_channel_binding = true,
+            ("channel_binding" | "gssencmode", "prefer" | "disable") => {}
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Returns false for another parameter.
+    fn set_session(&mut self, name: &str, value: &str) -> Result<bool, String> {
+        match (name, value) {
+            ("options", options) => self.options = Some(options.replace('\0', "")),
+            ("connection_limit", limit) => {
+                self.connection_limit = Some(limit.parse().map_err(|_| "connection_limit must be from 1 to 255")?)
+            }
+            ("application_name", name) => self.application_name = Some(name.replace('\0', "")),
+            ("connect_timeout", seconds) => {
+                let seconds = seconds.parse().map_err(|_| "connect_timeout must be a number of seconds")?;
+                self.connect_timeout = (seconds > 0).then(|| Duration::from_secs(seconds));
+            }
+            ("target_session_attrs", "any") => self.target_session = TargetSession::Any,
+            ("target_session_attrs", "primary") => self.target_session = TargetSession::Primary,
+            ("target_session_attrs", "read-write") => self.target_session = TargetSession::ReadWrite,
+            ("target_session_attrs", "standby") => self.target_session = TargetSession::Standby,
+            ("target_session_attrs", "read-only") => self.target_session = TargetSession::ReadOnly,
+            ("target_session_attrs", "prefer-standby") => self.target_session = TargetSession::PreferStandby,
+            ("target_session_attrs", _) => {
+                return Err(OTHER_TARGET.to_owned());
+            }
+            ("host" | "hostaddr" | "port" | "user" | "password" | "dbname", _) => {
+                return Err(format!("the parameter {name} is not supported; {EXPECTED}"));
+            }
+            ("schema", "public") => {}
+            ("schema" | "currentSchema" | "search_path", _) => {
+                return Err(format!("remove the parameter {name}, and write tables as SCHEMA.TABLE"));
+            }
+            _ => return Ok(IGNORED_PARAMETERS.split(' ').any(|ignored| ignored == name)),
+        }
+        Ok(true)
     }
 
     /// Returns `host:port` of every server, separated by commas.
@@ -132,8 +195,10 @@ impl DatabaseUrl {
 
     /// Without an `sslmode`, plain text is used only if all hosts are loopback addresses and there are no TLS settings.
     #[must_use]
-    pub fn uses_tls(&self, has_tls_settings: bool) -> bool {
-        self.tls.unwrap_or(has_tls_settings || !self.servers.iter().all(Server::is_loopback))
+    pub fn effective_ssl_mode(&self, has_tls_settings: bool) -> SslMode {
+        let needs_tls =
+            has_tls_settings || self.requires_channel_binding || !self.servers.iter().all(Server::is_loopback);
+        self.ssl_mode.unwrap_or(if needs_tls { SslMode::VerifyFull } else { SslMode::Disable })
     }
 }
 
@@ -189,7 +254,23 @@ mod tests {
             ("localhost?sslmode=require", false, true),
         ] {
             let url = DatabaseUrl::parse(&format!("postgres://{rest}")).unwrap();
-            assert_eq!(url.uses_tls(has_settings), expected, "{rest}");
+            assert_eq!(url.effective_ssl_mode(has_settings) == SslMode::VerifyFull, expected, "{rest}");
+        }
+    }
+
+    #[test]
+    fn parameters_of_providers_work_or_name_the_cause() {
+        for (query, cause) in [
+            ("sslmode=require&channel_binding=require&options=endpoint%3Dep-1", None),
+            ("sslmode=verify-full&sslrootcert=system&gssencmode=disable", None),
+            ("pgbouncer=true&connection_limit=1&schema=public", None),
+            ("user=me", Some("parameter user")),
+            ("ssl=true&sslcrl=revoked.pem", Some("parameter 2")),
+            ("sslmode=disable&channel_binding=require", Some("channel_binding")),
+        ] {
+            let error = DatabaseUrl::parse(&format!("postgres://a/b?{query}")).err();
+            assert_eq!(error.is_some(), cause.is_some(), "{query}");
+            assert!(error.unwrap_or_default().contains(cause.unwrap_or_default()), "{query}");
         }
     }
 

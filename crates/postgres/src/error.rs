@@ -15,6 +15,9 @@ pub enum Error {
     /// The connection failed or could not be opened. A statement that was sent may have taken effect.
     #[error("{0}")]
     Connection(String),
+    /// The server, the database, the role or a pooler has reached its limit.
+    #[error("{0}")]
+    TooManyConnections(String),
     /// The statement may have taken effect.
     #[error("the database did not respond in time")]
     Timeout,
@@ -47,6 +50,11 @@ pub struct ServerError {
 }
 
 impl ServerError {
+    /// PgBouncer has one code for all its errors.
+    pub(crate) fn is_connection_limit(&self) -> bool {
+        self.code == "53300" || self.message.starts_with("no more connections allowed")
+    }
+
     /// `is_binding` is true if the statement has not started to run.
     pub(crate) fn parse(body: &ErrorResponseBody, is_binding: bool) -> io::Result<Self> {
         let (mut error, mut fields) = (ServerError::default(), body.fields());

@@ -1,57 +1,73 @@
-//! A bounded pool that connects on demand. It has no task of its own.
+//! A bounded pool that connects on demand, and shrinks when the server has few free connections.
 
 use crate::{
-    connection::{Connection, SilentServers, State},
+    capacity::Sizing,
+    connection::{Connection, ServerHistory},
     error::Error,
+    inventory::{Inventory, Permit, PooledConnection},
     startup::Config,
     statement::{Rows, Statement},
 };
 use parking_lot::Mutex;
 use std::{
-    ops::{Deref, DerefMut},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::Instant,
-};
+use tokio::{task::JoinSet, time::Instant};
 
 /// After a failed connect, callers get its error for this long.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
-/// A connection that was idle for longer is not used again, because a firewall may have forgotten it.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A query on a reused connection is hedged after this time, or after a quarter of its timeout if that is shorter.
 const HEDGE_DELAY_MAX: Duration = Duration::from_secs(1);
 
-pub struct Pool {
+struct Endpoint {
     config: Box<dyn Fn() -> Result<Config, String> + Send + Sync>,
-    permits: Semaphore,
-    /// The last one is used first, so that surplus connections expire.
-    idle: Mutex<Vec<(Connection, Instant)>>,
+    history: ServerHistory,
+}
+
+pub struct Pool {
+    endpoint: Arc<Endpoint>,
+    inventory: Arc<Inventory>,
+    /// Starts with the first use, because a pool may be created outside a runtime.
+    maintenance: OnceLock<JoinSet<()>>,
     failure: Mutex<Option<(Error, Instant)>>,
-    silent: SilentServers,
     /// Locked during a hedge. Holds the start of the last one if it got no response, so the server may still run it.
     unanswered_hedge: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Pool {
     /// `config` is called for each new connection, so it can read rotated secrets.
-    pub fn new(size: usize, config: impl Fn() -> Result<Config, String> + Send + Sync + 'static) -> Self {
-        let (idle, failure, silent, unanswered_hedge) = Default::default();
-        Pool { config: Box::new(config), permits: Semaphore::new(size), idle, failure, silent, unanswered_hedge }
+    pub fn new(
+        size: usize,
+        sizing: Sizing,
+        config: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
+    ) -> Self {
+        let endpoint = Endpoint { config: Box::new(config), history: ServerHistory::default() };
+        Pool::with_inventory(endpoint.into(), Inventory::new(size, sizing, false))
+    }
+
+    /// Returns a second pool for the same servers, which keeps no connection while it is unused.
+    #[must_use]
+    pub fn overflow(&self, size: usize) -> Self {
+        Pool::with_inventory(self.endpoint.clone(), Inventory::new(size, self.inventory.sizing, true))
+    }
+
+    fn with_inventory(endpoint: Arc<Endpoint>, inventory: Inventory) -> Self {
+        let (maintenance, failure, unanswered_hedge) = Default::default();
+        Pool { endpoint, inventory: inventory.into(), maintenance, failure, unanswered_hedge }
     }
 
     /// Runs statements that are safe to repeat. The timeout includes the wait for a connection. Safe to cancel.
     pub async fn query(&self, statements: &[Statement], timeout: Duration) -> Result<Vec<Rows>, Error> {
         let run = async {
-            let mut pooled = self.acquire().await?;
+            let mut pooled = self.acquire(timeout / 2).await?;
             let (is_reused, began) = (pooled.is_reused, Instant::now());
             let result = tokio::select! {
                 biased;
                 result = pooled.query(statements, timeout) => result,
                 Some((connection, result)) = self.hedge(statements, timeout), if is_reused => {
                     // The other idle connections were probably dropped too.
-                    self.idle.lock().retain(|(_, since)| *since > began);
+                    self.inventory.close_idle_before(began);
                     *pooled = connection;
                     result
                 }
@@ -89,63 +105,66 @@ impl Pool {
         Some((connection, result))
     }
 
-    /// Waits for a free connection. The caller must limit the wait.
-    pub async fn acquire(&self) -> Result<PooledConnection<'_>, Error> {
-        let permit = self.permits.acquire().await.map_err(|error| Error::Connection(error.to_string()))?;
-        let (connection, is_reused) = match self.take_idle() {
-            Some(connection) => (connection, true),
-            None => (self.connect().await?, false),
-        };
-        Ok(PooledConnection { pool: self, connection: Some(connection), is_reused, _permit: permit })
+    /// Waits for a free connection. The caller must limit the wait. A full server is retried for `retry_time`.
+    pub async fn acquire(&self, retry_time: Duration) -> Result<PooledConnection<'_>, Error> {
+        let began = Instant::now();
+        loop {
+            match self.connection(self.permit().await).await {
+                // The pool has shrunk, so the next permit is for an open connection.
+                Err(Error::TooManyConnections(_)) if self.is_connected() => {}
+                Err(Error::TooManyConnections(_)) if began.elapsed() < retry_time => {
+                    tokio::time::sleep(RECONNECT_DELAY).await
+                }
+                result => return result,
+            }
+        }
     }
 
-    fn take_idle(&self) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        idle.retain_mut(|(connection, since)| since.elapsed() < IDLE_TIMEOUT && !connection.is_closed_by_server());
-        idle.pop().map(|(connection, _)| connection)
+    /// Callers get permits in order. Safe to cancel.
+    pub async fn permit(&self) -> Permit<'_> {
+        self.inventory.permit().await
+    }
+
+    /// Takes a permit of this pool, and returns an idle connection or a new one.
+    pub async fn connection<'a>(&self, permit: Permit<'a>) -> Result<PooledConnection<'a>, Error> {
+        self.maintenance.get_or_init(|| {
+            let inventory = self.inventory.clone();
+            JoinSet::from_iter([async move { inventory.maintain().await }])
+        });
+        let permit = match permit.take_idle() {
+            Ok((pooled, _)) => return Ok(pooled),
+            Err(permit) => permit,
+        };
+        let connected = self.connect().await;
+        if matches!(connected, Err(Error::TooManyConnections(_))) {
+            self.inventory.note_refusal();
+        }
+        permit.add(connected?).await
+    }
+
+    /// Returns when all permits are taken and the pool may not grow.
+    pub async fn saturated(&self) {
+        self.inventory.saturated().await;
+    }
+
+    /// Returns true if the pool's whole size is in use, or if it has shrunk and a caller waits.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        self.inventory.is_contended()
+    }
+
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        self.inventory.open() > 0
     }
 
     async fn connect(&self) -> Result<Connection, Error> {
         if let Some((error, _)) = self.failure.lock().as_ref().filter(|(_, at)| at.elapsed() < RECONNECT_DELAY) {
             return Err(error.clone());
         }
-        let config = (self.config)().map_err(Error::Connection)?;
-        let result = Box::pin(Connection::connect_avoiding(&config, &self.silent)).await;
+        let config = (self.endpoint.config)().map_err(Error::Connection)?;
+        let result = Box::pin(Connection::connect_avoiding(&config, &self.endpoint.history)).await;
         *self.failure.lock() = result.as_ref().err().map(|error| (error.clone(), Instant::now()));
         result
-    }
-}
-
-/// Returns to its pool when it is dropped, unless it has failed or is in a transaction.
-pub struct PooledConnection<'a> {
-    pool: &'a Pool,
-    connection: Option<Connection>,
-    is_reused: bool,
-    _permit: SemaphorePermit<'a>,
-}
-
-impl Deref for PooledConnection<'_> {
-    type Target = Connection;
-
-    fn deref(&self) -> &Connection {
-        self.connection.as_ref().unwrap_or_else(|| unreachable!("only drop takes the connection"))
-    }
-}
-
-impl DerefMut for PooledConnection<'_> {
-    fn deref_mut(&mut self) -> &mut Connection {
-        self.connection.as_mut().unwrap_or_else(|| unreachable!("only drop takes the connection"))
-    }
-}
-
-impl Drop for PooledConnection<'_> {
-    fn drop(&mut self) {
-        let Some(connection) = self.connection.take() else { return };
-        match connection.state {
-            State::Idle => self.pool.idle.lock().push((connection, Instant::now())),
-            State::InTransaction | State::Abandoned => {}
-            // The others lead to the same server, and each could cost a timeout.
-            State::Broken => self.pool.idle.lock().clear(),
-        }
     }
 }

@@ -1,15 +1,17 @@
 //! Opens a connection: TCP, TLS and authentication.
 
 use crate::{
+    channel_binding::server_end_point,
     database_url::{DatabaseUrl, Server},
     error::{Error, ServerError},
     wire::{Socket, Wire},
 };
 use bytes::BytesMut;
+use fallible_iterator::FallibleIterator as _;
 use postgres_protocol::{
     authentication::{
         md5_hash,
-        sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256},
+        sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256},
     },
     message::{backend::Message, frontend},
 };
@@ -29,6 +31,7 @@ const STARTUP_BYTES_MAX: usize = 64 << 10;
 /// As RFC 8305 recommends.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 const OTHER_PROTOCOL: &str = "the response is not from PostgreSQL; check the port";
+const NO_BINDING: &str = "the server does not offer SCRAM with channel binding; remove channel_binding=require";
 
 /// It has no `Debug`, because it holds a password.
 #[derive(Clone)]
@@ -47,10 +50,11 @@ fn failure(problem: impl Into<String>) -> Error {
     Error::Connection(problem.into())
 }
 
-/// The caller must end the wait after `limit`.
-pub(crate) async fn open(config: &Config, server: &Server, limit: Duration) -> Result<Wire, Error> {
-    let mut wire = Wire::new(dial(config, server, limit).await?, STARTUP_BYTES_MAX);
-    log_in(&mut wire, config).await.map(|()| wire)
+/// Also returns the process id that the server announced. The caller must end the wait after `limit`.
+pub(crate) async fn open(config: &Config, server: &Server, limit: Duration) -> Result<(Wire, i32), Error> {
+    let (socket, end_point) = dial(config, server, limit).await?;
+    let mut wire = Wire::new(socket, STARTUP_BYTES_MAX);
+    log_in(&mut wire, config, &end_point).await.map(|process_id| (wire, process_id))
 }
 
 pub(crate) fn explain(error: Error, server: &Server, limit: Duration) -> String {
@@ -85,19 +89,27 @@ async fn connect_any(addresses: &[SocketAddr], limit: Duration) -> io::Result<Tc
 fn explain_handshake(error: &str, ca_option: &str) -> String {
     let is_any = |causes: &[&str]| causes.iter().any(|cause| error.contains(cause));
     if is_any(&["UnknownIssuer", "BadSignature", "CaUsedAsEndEntity"]) {
-        return format!("the server's certificate is not signed by a trusted authority; set {ca_option}");
+        return format!(
+            "the server's certificate is not signed by a trusted authority; set {ca_option} to your provider's CA, \
+             or use sslmode=no-verify to encrypt without verifying the server"
+        );
     }
     if is_any(&["UnsupportedSignatureAlgorithm", "HandshakeFailure", "ProtocolVersion"]) {
         let needs = "TLS 1.2 or later with ECDHE, and SHA-2 certificates with RSA, P-256, P-384 or Ed25519 keys";
         return format!("the TLS handshake failed: {error}; the server must offer {needs}");
     }
     // libpq also accepts a common name, and version 1 certificates.
-    let lacks_name = is_any(&["not valid for name", "UnsupportedCertVersion"]);
-    let advice = if lacks_name { "; the server's certificate must list the URL's host in subjectAltName" } else { "" };
-    format!("the TLS handshake failed: {error}{advice}")
+    if is_any(&["not valid for name", "NotValidForName", "UnsupportedCertVersion"]) {
+        return format!(
+            "the TLS handshake failed: {error}; the server's certificate must list the URL's host in subjectAltName, \
+             unless you use sslmode=verify-ca with {ca_option}"
+        );
+    }
+    format!("the TLS handshake failed: {error}")
 }
 
-async fn dial(config: &Config, server: &Server, limit: Duration) -> Result<Box<dyn Socket>, Error> {
+/// Also returns the data for channel binding, which is empty without TLS.
+async fn dial(config: &Config, server: &Server, limit: Duration) -> Result<(Box<dyn Socket>, Vec<u8>), Error> {
     let resolved = lookup_host((server.host.as_str(), server.port)).await;
     let addresses: Vec<_> = resolved.map_err(|error| failure(error.to_string()))?.collect();
     let connected = connect_any(&addresses, limit).await;
@@ -106,7 +118,7 @@ async fn dial(config: &Config, server: &Server, limit: Duration) -> Result<Box<d
         _ => failure(error.to_string()),
     })?;
     socket.set_nodelay(true)?;
-    let Some(tls) = &config.tls else { return Ok(Box::new(socket)) };
+    let Some(tls) = &config.tls else { return Ok((Box::new(socket), Vec::new())) };
     let mut request = BytesMut::new();
     frontend::ssl_request(&mut request);
     socket.write_all(&request).await?;
@@ -120,19 +132,33 @@ async fn dial(config: &Config, server: &Server, limit: Duration) -> Result<Box<d
     }
     let name = ServerName::try_from(server.host.clone()).map_err(|_| failure("invalid host name for TLS"))?;
     let stream = TlsConnector::from(tls.clone()).connect(name, socket).await;
-    Ok(Box::new(stream.map_err(|error| failure(explain_handshake(&error.to_string(), config.ca_option)))?))
+    let stream = stream.map_err(|error| failure(explain_handshake(&error.to_string(), config.ca_option)))?;
+    let end_point = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|one| server_end_point(one));
+    Ok((Box::new(stream), end_point.unwrap_or_default()))
 }
 
-async fn log_in(wire: &mut Wire, config: &Config) -> Result<(), Error> {
+async fn log_in(wire: &mut Wire, config: &Config, end_point: &[u8]) -> Result<i32, Error> {
     let (user, database) = (config.user.as_str(), config.url.database.as_deref().unwrap_or(&config.user));
     let name = config.url.application_name.as_deref().unwrap_or("rollcall");
     let parameters = [("user", user), ("database", database), ("client_encoding", "UTF8"), ("application_name", name)];
-    frontend::startup_message(parameters, &mut wire.output)?;
+    let options = config.url.options.as_deref().map(|options| ("options", options));
+    frontend::startup_message(parameters.into_iter().chain(options), &mut wire.output)?;
     let password = config.password.as_deref().map(str::as_bytes);
     let password = || password.ok_or_else(|| failure("the server requires a password, and none is set"));
     let mut scram: Option<ScramSha256> = None;
+    let (mut needs_binding, mut process_id) = (config.url.requires_channel_binding, 0);
     loop {
         match (wire.receive(config.connect_timeout).await?, &mut scram) {
+            (Message::ErrorResponse(body), _) => return Err(Error::Server(ServerError::parse(&body, false)?)),
+            (Message::NoticeResponse(_), _) => {}
+            (Message::AuthenticationSasl(body), None)
+                if needs_binding && body.mechanisms().any(|name| Ok(name == SCRAM_SHA_256_PLUS))? =>
+            {
+                let binding = ChannelBinding::tls_server_end_point(end_point.to_vec());
+                let exchange = scram.insert(ScramSha256::new(password()?, binding));
+                frontend::sasl_initial_response(SCRAM_SHA_256_PLUS, exchange.message(), &mut wire.output)?;
+            }
+            (_, None) if needs_binding => return Err(failure(NO_BINDING)),
             (Message::AuthenticationCleartextPassword, None) => {
                 frontend::password_message(password()?, &mut wire.output)?;
             }
@@ -150,12 +176,11 @@ async fn log_in(wire: &mut Wire, config: &Config) -> Result<(), Error> {
             }
             (Message::AuthenticationSaslFinal(body), Some(exchange)) => {
                 exchange.finish(body.data())?;
-                scram = None;
+                (scram, needs_binding) = (None, false);
             }
-            (Message::ErrorResponse(body), _) => return Err(Error::Server(ServerError::parse(&body, false)?)),
-            (Message::ReadyForQuery(_), None) => return Ok(()),
-            (Message::AuthenticationOk | Message::BackendKeyData(_) | Message::ParameterStatus(_), None)
-            | (Message::NoticeResponse(_), _) => {}
+            (Message::BackendKeyData(body), None) => process_id = body.process_id(),
+            (Message::ReadyForQuery(_), None) => return Ok(process_id),
+            (Message::AuthenticationOk | Message::ParameterStatus(_), None) => {}
             _ => return Err(failure("unsupported authentication method; use scram-sha-256, md5, password or cert")),
         }
     }

@@ -10,10 +10,14 @@ use super::{
 use crate::{SetupError, backend_queue::BackendQueue};
 use metrics::{Histogram, describe_histogram, histogram};
 use rollcall_contracts::{Account, PresentedCredentials, Role};
-use rollcall_outbound_tls::ClientTls;
+use rollcall_outbound_tls::{ClientTls, Verification};
 use rollcall_passwords::HashFormat;
-use rollcall_postgres::{Config, DatabaseUrl, Error, Pool, Rows, Statement};
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use rollcall_postgres::{Config, DatabaseUrl, Error, Pool, Rows, Sizing, SslMode, Statement};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::{Mutex, oneshot},
     task::JoinSet,
@@ -65,17 +69,26 @@ impl PostgresSettings {
             }
             None => self.password.clone().or_else(|| url.password.clone()),
         };
-        let read = |path: &Option<PathBuf>| {
-            path.as_ref()
+        let read = |path: &Option<PathBuf>, in_url: &Option<String>| {
+            path.as_deref()
+                .or(in_url.as_deref().map(Path::new))
                 .map(|path| std::fs::read(path).map_err(|error| format!("{}: {error}", path.display())))
                 .transpose()
         };
-        let (authorities, certificate, key) = (read(&self.ca_file)?, read(&self.cert_file)?, read(&self.key_file)?);
+        let [root_file, cert_file, key_file] = &url.tls_files;
+        let authorities = read(&self.ca_file, root_file)?;
+        let (certificate, key) = (read(&self.cert_file, cert_file)?, read(&self.key_file, key_file)?);
         if certificate.is_some() != key.is_some() {
             return Err("set both cert_file and key_file, or neither".to_owned());
         }
-        let uses_tls = url.uses_tls(authorities.is_some() || certificate.is_some());
-        let tls = uses_tls.then(|| ClientTls::new(authorities.as_deref(), certificate.as_deref().zip(key.as_deref())));
+        let mode = url.effective_ssl_mode(authorities.is_some() || certificate.is_some());
+        if mode == SslMode::VerifyCa && authorities.is_none() {
+            return Err("sslmode=verify-ca needs ca_file; for a public authority, use verify-full".to_owned());
+        }
+        let verification = Verification::new(mode >= SslMode::VerifyCa, mode == SslMode::VerifyFull);
+        let identity = certificate.as_deref().zip(key.as_deref());
+        let tls = (mode != SslMode::Disable)
+            .then(|| ClientTls::with_verification(authorities.as_deref(), identity, verification));
         let tls = tls.transpose().map_err(|error| error.to_string())?.map(|tls| Arc::new(tls.config));
         Ok(Config { url, user, password, tls, ca_option: "auth.postgres.ca_file", connect_timeout: self.timeout })
     }
@@ -119,8 +132,11 @@ impl LoginDatabase {
     /// Validates the settings. The metrics recorder must already be installed.
     pub fn new(settings: PostgresSettings) -> Result<Self, SetupError> {
         describe_histogram!(QUERY_SECONDS, "duration of the PostgreSQL queries of a login, including queueing");
-        settings.connection().map_err(SetupError)?;
-        let (layout, connections_max) = (settings.layout, settings.connections_max);
+        let (sizing, connections_max) = match settings.connection().map_err(SetupError)?.url.connection_limit {
+            Some(limit) => (Sizing::Fixed, limit.get().into()),
+            None => (Sizing::Logins, settings.connections_max),
+        };
+        let layout = settings.layout;
         if layout != TableLayout::Vernemq && !settings.mountpoint.is_empty() {
             return Err(SetupError::new("mountpoint needs layout = \"vernemq\""));
         }
@@ -145,7 +161,7 @@ impl LoginDatabase {
             denies_unmatched: settings.deny_unmatched || only_allows,
             timeout: settings.timeout,
             duration: histogram!(QUERY_SECONDS),
-            pool: Arc::new(Pool::new(connections_max, move || settings.connection())),
+            pool: Arc::new(Pool::new(connections_max, sizing, move || settings.connection())),
             tasks: Mutex::default(),
         })
     }

@@ -1,12 +1,13 @@
 //! Shares connections among a sink's streams, and among the sinks with the same login.
 
 use super::{
-    slots::{SLOTS_PER_LOGIN, SinkSlots},
+    slots::SinkSlots,
     transaction::{CONTROL_TIMEOUT, Transaction},
 };
 use crate::{context::Context, dial::CONNECT_TIMEOUT_MAX};
 use parking_lot::Mutex;
-use rollcall_postgres::{Config, DatabaseUrl, Pool, TargetSession};
+use rollcall_outbound_tls::Verification;
+use rollcall_postgres::{Config, DatabaseUrl, SslMode, TargetSession};
 use rollcall_resources::integration::{ConnectorError, PostgresSinkSettings, Secret, TlsSettings};
 use std::{
     sync::{Arc, Weak},
@@ -33,7 +34,9 @@ impl Login {
         if url.has_several_hosts() {
             url.target_session = TargetSession::ReadWrite;
         }
-        let tls = url.uses_tls(self.tls.is_some()).then(|| context.tls(&self.tls.clone().unwrap_or_default()));
+        let (mode, settings) = (url.effective_ssl_mode(self.tls.is_some()), self.tls.clone().unwrap_or_default());
+        let verification = Verification::new(mode >= SslMode::VerifyCa, mode == SslMode::VerifyFull);
+        let tls = (mode != SslMode::Disable).then(|| context.tls_with_verification(&settings, verification));
         Ok(Config {
             user: self.username.clone().or(url.user.clone()).unwrap_or_default(),
             password: self.password.as_ref().map(|secret| context.reveal(secret)).transpose()?,
@@ -49,7 +52,6 @@ impl Login {
 pub(super) struct Database {
     login: Login,
     context: Context,
-    pool: Arc<Pool>,
     slots: SinkSlots,
     checks: Semaphore,
 }
@@ -57,12 +59,12 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn private(settings: &PostgresSinkSettings, context: Context) -> Self {
         let PostgresSinkSettings { url, username, password, tls, .. } = settings.clone();
+        let limit = DatabaseUrl::parse(&url).ok().and_then(|url| url.connection_limit);
         let login = Login { url, username, password, tls };
         Database {
             login: login.clone(),
             context: context.clone(),
-            pool: Pool::new(SLOTS_PER_LOGIN, move || login.config(&context).map_err(|one| one.message)).into(),
-            slots: SinkSlots::new(None),
+            slots: SinkSlots::new(limit, move || login.config(&context).map_err(|one| one.message)),
             checks: Semaphore::new(1),
         }
     }
@@ -75,8 +77,7 @@ impl Database {
                 if other.context.name == database.context.name {
                     return other;
                 }
-                database.pool = other.pool.clone();
-                database.slots = SinkSlots::new(Some(&other.slots));
+                database.slots = other.slots.sibling();
             }
         }
         let database = Arc::new(database);
@@ -91,8 +92,7 @@ impl Database {
 
     pub(super) async fn transaction(&self, limit: Duration) -> Result<Transaction<'_>, ConnectorError> {
         let acquire = async {
-            let slot = self.slots.acquire().await;
-            let connection = self.pool.acquire().await.map_err(|error| error.to_string())?;
+            let (slot, connection) = self.slots.connect().await.map_err(|error| error.to_string())?;
             Ok(Transaction::new(connection, slot, limit))
         };
         let busy = |_| Err("all connections to the database are busy; check its load and its locks".to_owned());

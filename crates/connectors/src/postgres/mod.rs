@@ -32,7 +32,12 @@ use rollcall_postgres::Error;
 use rollcall_resources::integration::{
     BatchOutcome, ConnectorError, PostgresSinkSettings, RecordOutcome, Sink, SinkRecord, transfer_timeout,
 };
-use std::{collections::HashSet, slice, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashSet},
+    slice,
+    sync::Arc,
+    time::Duration,
+};
 use transaction::Transaction;
 use write::Writer;
 
@@ -41,6 +46,7 @@ const TABLE_CHANGES_MAX: usize = 3;
 /// How often one call starts again because it has lost its connection to another sink.
 const PREEMPTIONS_MAX: usize = 2;
 const LOCKED_KEYS_MAX: usize = 10_000;
+const DISCARDED_MAX: usize = 100_000;
 
 #[must_use]
 pub fn sink(settings: &PostgresSinkSettings, context: Context) -> Box<dyn Sink> {
@@ -53,6 +59,7 @@ pub fn sink(settings: &PostgresSinkSettings, context: Context) -> Box<dyn Sink> 
         writer: Writer::default(),
         stream: String::new(),
         removed_before: 0,
+        discarded: BTreeSet::new(),
         committed_before: 0,
         locked_keys: HashSet::new(),
     })
@@ -80,7 +87,7 @@ pub async fn skip(
         let positions = PositionTable::find_or_create(&mut transaction, settings).await?;
         transaction.commit([]).await?;
         let (stream, batch) = (stream_of(record), slice::from_ref(record));
-        let (mut position, _) = positions.lock(&mut transaction, &stream, batch, []).await?;
+        let (mut position, _) = positions.lock(&mut transaction, &stream, &[record.sequence], []).await?;
         let earlier = position.outcomes(batch).remove(0);
         if earlier == RecordOutcome::Unsettled {
             position.settle(record, Some(reason));
@@ -133,6 +140,8 @@ struct PostgresSink {
     /// The stream in which `removed_before` counts.
     stream: String,
     removed_before: u64,
+    /// The later records that the next commit removes from the position.
+    discarded: BTreeSet<u64>,
     /// The stored position has reached this sequence number.
     committed_before: u64,
     /// Their retries do not wait for locks, which would delay the other keys each time.
@@ -176,6 +185,7 @@ impl PostgresSink {
         locked_rows: LockedRows,
     ) -> Result<Option<Vec<RecordOutcome>>, Failure> {
         let Some(stream) = batch.first().map(stream_of) else { return Ok(Some(Vec::new())) };
+        let sequences = Vec::from_iter(batch.iter().map(|one| one.sequence).chain(self.discarded.iter().copied()));
         for _ in 0..TABLE_CHANGES_MAX {
             let tables = match self.tables.take() {
                 Some(tables) => tables,
@@ -183,7 +193,7 @@ impl PostgresSink {
             };
             let table = &tables.mapping.table;
             let (mut position, [version]) =
-                tables.positions.lock(transaction, &stream, batch, [table.version_query()]).await?;
+                tables.positions.lock(transaction, &stream, &sequences, [table.version_query()]).await?;
             if !table.has_version(&version) {
                 transaction.roll_back().await?;
                 continue;
@@ -197,6 +207,7 @@ impl PostgresSink {
                 .as_ref()
                 .and_then(|key| tables.positions.report_loss(key, &stream, &position, self.removed_before));
             let earlier = position.outcomes(batch);
+            position.forget(&self.discarded);
             let store = |outcomes: &[RecordOutcome]| {
                 let after = position.after(batch, outcomes, self.removed_before);
                 report.iter().cloned().chain(tables.positions.store(&stream, after)).collect()
@@ -218,6 +229,7 @@ impl PostgresSink {
                 result => result?,
             };
             self.tables = Some(tables);
+            self.discarded.clear();
             self.note_outcomes(batch, &outcomes);
             transaction.note_written();
             return Ok(Some(outcomes));
@@ -245,8 +257,14 @@ impl Sink for PostgresSink {
         let stream = format!("{}/{stream}", self.via);
         if stream != self.stream {
             (self.stream, self.committed_before) = (stream, 0);
+            self.discarded.clear();
         }
         self.removed_before = sequence;
+        self.discarded = self.discarded.split_off(&sequence);
+    }
+
+    fn note_discarded(&mut self, sequences: &[u64]) {
+        self.discarded.extend(sequences.iter().take(DISCARDED_MAX - self.discarded.len()));
     }
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {

@@ -47,9 +47,9 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// Returns the pages that must be loaded before any other use with this batch.
-    pub(super) fn pages_for(&self, batch: &[SinkRecord]) -> BTreeSet<u64> {
-        let own = batch.iter().map(|record| record.sequence / PAGE_SEQUENCES);
+    /// Returns the pages that must be loaded before any other use with these records.
+    pub(super) fn pages_for(&self, sequences: &[u64]) -> BTreeSet<u64> {
+        let own = sequences.iter().map(|sequence| sequence / PAGE_SEQUENCES);
         own.flat_map(|page| [page.saturating_sub(1), page]).filter(|page| self.pages.contains(page)).collect()
     }
 
@@ -141,16 +141,30 @@ impl Position {
         if self.is_settled(sequence) {
             return;
         }
-        let (start, end) = self.gap_around(sequence).unwrap_or((self.next, sequence));
-        self.gaps.remove(&start);
-        self.gaps.extend([(start, sequence), (sequence + 1, end)].into_iter().filter(|(start, end)| start < end));
-        self.next = self.next.max(sequence + 1);
+        self.mark_settled(sequence);
         self.newest_ms = self.newest_ms.max(record.record.id.unix_ms());
         if let Some(reason) = rejection {
             // The database must accept this text in any encoding.
             let reason = reason.replace(|one| !matches!(one, ' '..='~'), "?");
             let fits = self.rejected.len() < REASONS_MAX || self.rejected.contains_key(&reason);
             self.rejected.entry(if fits { reason } else { OTHER_REASON.to_owned() }).or_default().insert(sequence);
+        }
+    }
+
+    fn mark_settled(&mut self, sequence: u64) {
+        let (start, end) = self.gap_around(sequence).unwrap_or((self.next, sequence));
+        self.gaps.remove(&start);
+        self.gaps.extend([(start, sequence), (sequence + 1, end)].into_iter().filter(|(start, end)| start < end));
+        self.next = self.next.max(sequence + 1);
+    }
+
+    /// Drops the entries of discarded records, which would accumulate as long as an older record waits.
+    pub(super) fn forget(&mut self, discarded: &BTreeSet<u64>) {
+        self.retain_rejected(|sequence| !discarded.contains(&sequence));
+        for &sequence in discarded {
+            if !self.is_settled(sequence) {
+                self.mark_settled(sequence);
+            }
         }
     }
 

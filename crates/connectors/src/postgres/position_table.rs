@@ -97,12 +97,12 @@ impl PositionTable {
         }
     }
 
-    /// Begins a transaction that owns the stream, and reads its position for the batch. Also returns the results of `more`.
+    /// Begins a transaction that owns the stream, and reads its position for some records. Also runs `more`.
     pub(super) async fn lock<const N: usize>(
         &self,
         transaction: &mut Transaction<'_>,
         stream: &str,
-        batch: &[SinkRecord],
+        sequences: &[u64],
         more: [Statement; N],
     ) -> Result<(Position, [Rows; N]), Failure> {
         let mut statements = vec![statement(LOCK, [stream]), self.get(stream)];
@@ -116,7 +116,7 @@ impl PositionTable {
             result => result?,
         };
         let mut position: Position = parse(stream, &results[1])?;
-        let numbers = position.pages_for(batch);
+        let numbers = position.pages_for(sequences);
         if !numbers.is_empty() {
             let reads: Vec<_> = numbers.iter().map(|number| self.get(&page_key(stream, *number))).collect();
             let rows = transaction.query(&reads).await?;

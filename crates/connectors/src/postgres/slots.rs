@@ -1,10 +1,12 @@
 //! Divides the connections of a login, so that locked, slow or hung sinks cannot occupy all of them.
 //!
 //! A transaction keeps a regular slot as long as it needs. If all are taken, it can use a reserved slot, which it loses
-//! unless it is quick. A sink that has lost one is on probation until it writes a batch in time.
+//! unless it is quick. A sink that has lost one is on probation until it writes a batch in time. Each kind of slot
+//! has its own pool, so both kinds remain when the server has few free connections.
 
 use parking_lot::Mutex;
-use std::{future::pending, sync::Arc, time::Duration};
+use rollcall_postgres::{Config, Error, Permit, Pool, PooledConnection, Sizing};
+use std::{future::pending, num::NonZeroU8, sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep, sleep_until},
@@ -15,7 +17,6 @@ const REGULAR_SLOTS: usize = 6;
 const RESERVED_SLOTS: usize = 6;
 /// The reserved slots that sinks on probation may use.
 const PROBATION_SLOTS: usize = 3;
-pub(super) const SLOTS_PER_LOGIN: usize = REGULAR_SLOTS + RESERVED_SLOTS;
 const SLOTS_PER_SINK: usize = 3;
 /// After each time slice, a transaction loses its reserved slot if no other one is free.
 const TIME_SLICE: Duration = Duration::from_millis(250);
@@ -25,8 +26,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(16);
 
 struct LoginSlots {
-    regular: Semaphore,
-    reserved: Semaphore,
+    regular: Pool,
+    reserved: Pool,
     probation: Semaphore,
 }
 
@@ -48,11 +49,26 @@ async fn permit(semaphore: &Semaphore) -> SemaphorePermit<'_> {
 }
 
 impl SinkSlots {
-    /// `sibling` is another sink with the same login.
-    pub(super) fn new(sibling: Option<&SinkSlots>) -> Self {
-        let [regular, reserved, probation] = [REGULAR_SLOTS, RESERVED_SLOTS, PROBATION_SLOTS].map(Semaphore::new);
-        let login =
-            sibling.map_or_else(|| Arc::new(LoginSlots { regular, reserved, probation }), |one| one.login.clone());
+    /// `limit` is the URL's `connection_limit`.
+    pub(super) fn new(
+        limit: Option<NonZeroU8>,
+        config: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
+    ) -> Self {
+        let (sizing, regular, reserved) = match limit.map(|limit| usize::from(limit.get())) {
+            Some(limit) => (Sizing::Fixed, limit.div_ceil(2), limit / 2),
+            None => (Sizing::Sinks, REGULAR_SLOTS, RESERVED_SLOTS),
+        };
+        let regular = Pool::new(regular, sizing, config);
+        let (reserved, probation) = (regular.overflow(reserved), Semaphore::new(PROBATION_SLOTS));
+        SinkSlots::with_login(Arc::new(LoginSlots { regular, reserved, probation }))
+    }
+
+    /// Returns the slots of another sink with the same login.
+    pub(super) fn sibling(&self) -> Self {
+        SinkSlots::with_login(self.login.clone())
+    }
+
+    fn with_login(login: Arc<LoginSlots>) -> Self {
         SinkSlots {
             login,
             all: Semaphore::new(SLOTS_PER_SINK),
@@ -62,26 +78,49 @@ impl SinkSlots {
     }
 
     /// The caller must limit the wait.
-    pub(super) async fn acquire(&self) -> Slot<'_> {
+    pub(super) async fn connect(&self) -> Result<(Slot<'_>, PooledConnection<'_>), Error> {
+        let LoginSlots { regular, reserved, .. } = &*self.login;
+        loop {
+            let (slot, permit) = self.acquire().await;
+            let pool = if slot.is_reserved { reserved } else { regular };
+            match pool.connection(permit).await {
+                // A full server is no outage while the sinks can take turns on the connections that they have.
+                Err(Error::TooManyConnections(_)) if regular.is_connected() => {
+                    if slot.is_reserved {
+                        self.back_off();
+                    }
+                }
+                result => return Ok((slot, result?)),
+            }
+        }
+    }
+
+    fn back_off(&self) {
+        let mut probation = self.probation.lock();
+        let backoff = probation.map_or(BACKOFF_MIN, |last| BACKOFF_MAX.min(last.backoff * 2));
+        *probation = Some(Probation { since: Instant::now(), backoff });
+    }
+
+    async fn acquire(&self) -> (Slot<'_>, Permit<'_>) {
         let own = permit(&self.all).await;
-        let (mut permits, is_reserved) = tokio::select! {
+        let ((mut permits, of_pool), is_reserved) = tokio::select! {
             biased;
-            regular = permit(&self.login.regular) => (vec![regular], false),
+            regular = self.login.regular.permit() => ((Vec::new(), regular), false),
             reserved = self.acquire_reserved() => (reserved, true),
         };
         permits.push(own);
-        Slot { sink: self, is_reserved, _permits: permits }
+        (Slot { sink: self, is_reserved, _permits: permits }, of_pool)
     }
 
-    async fn acquire_reserved(&self) -> Vec<SemaphorePermit<'_>> {
+    async fn acquire_reserved(&self) -> (Vec<SemaphorePermit<'_>>, Permit<'_>) {
+        self.login.regular.saturated().await;
         let mut permits = vec![permit(&self.reserved).await];
         let probation = *self.probation.lock();
         if let Some(Probation { since, backoff }) = probation {
             sleep_until(since + backoff).await;
             permits.push(permit(&self.login.probation).await);
         }
-        permits.push(permit(&self.login.reserved).await);
-        permits
+        (permits, self.login.reserved.permit().await)
     }
 }
 
@@ -102,15 +141,12 @@ impl Slot<'_> {
         while began.elapsed() < RESERVED_TIME_MAX && !self.is_contended() {
             sleep(TIME_SLICE).await;
         }
-        let mut probation = self.sink.probation.lock();
-        let backoff = probation.map_or(BACKOFF_MIN, |last| BACKOFF_MAX.min(last.backoff * 2));
-        *probation = Some(Probation { since: Instant::now(), backoff });
+        self.sink.back_off();
     }
 
     fn is_contended(&self) -> bool {
         let SinkSlots { login, probation, .. } = self.sink;
-        login.reserved.available_permits() == 0
-            || (login.probation.available_permits() == 0 && probation.lock().is_some())
+        login.reserved.is_contended() || (login.probation.available_permits() == 0 && probation.lock().is_some())
     }
 
     pub(super) fn note_written(&self, began: Instant) {
@@ -126,12 +162,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hung_sinks_leave_a_slot_free_once_each_has_had_a_time_slice() {
-        let (healthy, mut tasks) = (SinkSlots::new(None), tokio::task::JoinSet::<()>::new());
+        let (healthy, mut tasks) =
+            (SinkSlots::new(NonZeroU8::new(12), || Err(String::new())), tokio::task::JoinSet::<()>::new());
         for _ in 0..120 {
-            let hung = SinkSlots::new(Some(&healthy));
+            let hung = healthy.sibling();
             tasks.spawn(async move {
                 loop {
-                    hung.acquire().await.preempted(Instant::now()).await;
+                    hung.acquire().await.0.preempted(Instant::now()).await;
                 }
             });
         }
@@ -139,7 +176,7 @@ mod tests {
         for _ in 0..600 {
             sleep(Duration::from_millis(100)).await;
             let began = Instant::now();
-            assert!(healthy.acquire().await.is_reserved);
+            assert!(healthy.acquire().await.0.is_reserved);
             assert_eq!(began.elapsed(), Duration::ZERO);
         }
     }

@@ -82,6 +82,10 @@ impl Sender {
         self.connectors.main.set_removed_before(stream, sequence);
     }
 
+    pub(super) fn note_discarded(&mut self, sequences: &[u64]) {
+        self.connectors.main.note_discarded(sequences);
+    }
+
     /// Returns `None` if the whole batch continues in the background.
     pub(super) async fn send(&mut self, batch: Vec<SinkRecord>, is_retry: bool) -> Option<Sent> {
         let began = Instant::now();

@@ -180,6 +180,9 @@ pub trait Sink: Send {
     /// Called before a send or check. The records of the stream before this sequence number have left the spools.
     fn set_removed_before(&mut self, _stream: &str, _sequence: u64) {}
 
+    /// These records of the stream have left the spools as dead letters or by expiry, and are never sent again.
+    fn note_discarded(&mut self, _sequences: &[u64]) {}
+
     /// Sends a non-empty batch. The first copy of a record must never reach the target before the first copies of all
     /// earlier records with the same topic and key, except for those that are rejected.
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome;

@@ -2,7 +2,7 @@
 
 use crate::RedactedField;
 use rollcall_contracts::Role;
-use rollcall_postgres::DatabaseUrl;
+use rollcall_postgres::{DatabaseUrl, SslMode};
 use serde_json::{Map, Value};
 
 /// Stands for the path and query of a URL. It is invalid in a URL, so it cannot be stored by accident.
@@ -44,22 +44,39 @@ fn redact_pem(pem: &str) -> String {
     bodies.flat_map(|(body, _)| [CERTIFICATE_START, body, CERTIFICATE_END, "\n"]).collect()
 }
 
-/// Returns the credentials to withhold if `body` has an address that `stored` does not have, or turns off TLS.
+/// Returns the credentials to withhold if `body` has an address that `stored` does not have, or weakens TLS.
 pub(crate) fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, Value>) -> &'static [&'static str] {
     let known = addresses(stored);
     // Turning on TLS for the same host reveals nothing.
     let is_known = |address: &String| known.contains(address) || known.contains(&address.replacen("s://", "://", 1));
     let is_same_destination = body.get("type") == stored.get("type")
-        && (has_tls(body) || !has_tls(stored))
+        && tls_level(body) >= tls_level(stored)
+        && keeps_login(body, stored)
         && addresses(body).iter().all(is_known);
     if is_same_destination { &[] } else { TRANSMITTED_SECRETS }
 }
 
-/// Returns false for a URL whose scheme decides about TLS, because the scheme is part of the address.
-fn has_tls(body: &Map<String, Value>) -> bool {
+fn database_url(body: &Map<String, Value>) -> Option<DatabaseUrl> {
+    DatabaseUrl::parse(body.get("url")?.as_str()?).ok()
+}
+
+/// Returns the lowest level for a URL whose scheme decides about TLS, because the scheme is part of the address.
+fn tls_level(body: &Map<String, Value>) -> SslMode {
     let has_settings = body.get("tls").is_some_and(Value::is_object);
-    let Some(url) = body.get("url") else { return has_settings };
-    DatabaseUrl::parse(url.as_str().unwrap_or_default()).is_ok_and(|url| url.uses_tls(has_settings))
+    match database_url(body) {
+        Some(url) => url.effective_ssl_mode(has_settings),
+        None if has_settings && !body.contains_key("url") => SslMode::VerifyFull,
+        None => SslMode::Disable,
+    }
+}
+
+/// A provider may choose the tenant by `options`. With `verify-ca`, only the authority identifies the server.
+fn keeps_login(body: &Map<String, Value>, stored: &Map<String, Value>) -> bool {
+    let (Some(new), Some(old)) = (database_url(body), database_url(stored)) else { return true };
+    let [new_ca, old_ca] = [body, stored].map(|one| one.get("tls").and_then(|tls| tls.get("ca")));
+    new.options == old.options
+        && (new.requires_channel_binding || !old.requires_channel_binding)
+        && (new_ca == old_ca || [new.ssl_mode, old.ssl_mode] != [Some(SslMode::VerifyCa); 2])
 }
 
 fn addresses(body: &Map<String, Value>) -> Vec<String> {

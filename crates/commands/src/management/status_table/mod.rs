@@ -59,7 +59,10 @@ impl StatusTableArguments {
         let from_file = self.database_password_file.as_deref().map(read).transpose()?;
         let given = self.database_password.clone().filter(|password| !password.is_empty());
         database.password = from_file.or(database.password).or(given);
-        database.ca = self.database_ca_file.as_deref().map(read_certificates).transpose()?;
+        let [ca, certificate, key] = database.parsed.tls_files.each_ref().map(|file| file.as_deref().map(Path::new));
+        database.certificate = certificate.map(read_certificates).transpose()?;
+        database.key = key.map(read).transpose()?;
+        database.ca = self.database_ca_file.as_deref().or(ca).map(read_certificates).transpose()?;
         Ok(database)
     }
 }

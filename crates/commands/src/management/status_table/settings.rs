@@ -1,6 +1,6 @@
 //! Builds the sink and the rule of a status table. An operator's changes to stored ones are kept.
 
-use rollcall_postgres::DatabaseUrl;
+use rollcall_postgres::{DatabaseUrl, SslMode};
 use serde_json::{Map, Value, json};
 
 const COLUMNS: [(&str, &str); 4] =
@@ -13,9 +13,11 @@ FROM '$events/client_connected', '$events/client_disconnected' WHERE (online = f
 pub(super) struct Database {
     /// Without the password, which must be stored as a secret.
     url: String,
-    parsed: DatabaseUrl,
+    pub(super) parsed: DatabaseUrl,
     pub(super) password: Option<String>,
     pub(super) ca: Option<String>,
+    pub(super) certificate: Option<String>,
+    pub(super) key: Option<String>,
 }
 
 impl Database {
@@ -28,8 +30,17 @@ impl Database {
             .ok_or("DATABASE_URL has no user; write postgres://USER@HOST/DATABASE")?;
         // The first colon ends the scheme.
         let login = login.match_indices(':').nth(1).map_or(login, |(end, _)| &login[..end]);
-        Ok(Database { url: format!("{login}@{address}"), password: parsed.password.take(), parsed, ca: None })
+        let url = format!("{login}@{}", without_files(address));
+        Ok(Database { url, password: parsed.password.take(), parsed, ca: None, certificate: None, key: None })
     }
+}
+
+/// The files are on this machine, so the sink gets their contents instead.
+fn without_files(address: &str) -> String {
+    let Some((path, query)) = address.split_once('?') else { return address.to_owned() };
+    let is_file = |pair: &str| matches!(pair.split_once('='), Some(("sslrootcert" | "sslcert" | "sslkey", file)) if file != "system");
+    let kept: Vec<_> = query.split('&').filter(|pair| !is_file(pair)).collect();
+    if kept.is_empty() { path.to_owned() } else { format!("{path}?{}", kept.join("&")) }
 }
 
 fn new_sink() -> Value {
@@ -57,7 +68,7 @@ pub(super) fn sink(
         return Err(format!("the sink {name:?} exists and is not a status table; choose another --name"));
     };
     fields.remove("username");
-    if database.parsed.tls == Some(false) {
+    if database.parsed.ssl_mode == Some(SslMode::Disable) {
         fields.remove("tls");
     }
     fields.extend(["enabled", "initial_load"].map(|field| (field.to_owned(), json!(true))));
@@ -65,8 +76,13 @@ pub(super) fn sink(
     {
         fields.extend(value.map(|value| (field.to_owned(), json!(value))));
     }
-    if let Some(ca) = &database.ca {
-        sink["tls"]["ca"] = json!(ca);
+    for (field, pem) in [("ca", &database.ca), ("certificate", &database.certificate), ("key", &database.key)] {
+        if let Some(pem) = pem {
+            sink["tls"][field] = json!(pem);
+        }
+    }
+    if database.parsed.ssl_mode == Some(SslMode::VerifyCa) && sink["tls"]["ca"].is_null() {
+        return Err("sslmode=verify-ca needs --database-ca-file; for a public authority, use verify-full".to_owned());
     }
     Ok(sink)
 }
@@ -86,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_password_moves_out_of_the_url() {
-        let database = Database::parse("postgres://me:a:b@c%2F@[::1]:6432/iot?sslmode=disable").unwrap();
+        let database = Database::parse("postgres://me:a:b@c%2F@[::1]:6432/iot?sslcert=a&sslmode=disable").unwrap();
         assert_eq!(database.url, "postgres://me@[::1]:6432/iot?sslmode=disable");
         assert_eq!(database.password.as_deref(), Some("a:b@c/"));
         assert!(Database::parse("postgres://localhost/iot").is_err_and(|error| error.contains("no user")));

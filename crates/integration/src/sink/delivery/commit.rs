@@ -143,6 +143,7 @@ impl<L: SinkLog> Delivery<L> {
 
     /// Counts the discarded records of a removal, and logs its dead letters.
     fn count(&mut self, before: &Spool, removal: &Removal) {
+        self.sender.note_discarded(&removal.discarded);
         let (now, dead, expired) = (Instant::now(), removal.dead.len() as u64, removal.expired);
         metrics::count_settled(&self.name, 0, dead, expired);
         if let Some(letter) =

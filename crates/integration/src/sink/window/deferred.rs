@@ -160,6 +160,7 @@ impl Window {
             return false;
         }
         self.delivered_deferred = self.delivered_deferred.saturating_sub(u64::from(!self.is_discarded(sequence)));
+        removal.discarded.extend(self.is_discarded(sequence).then_some(sequence));
         if let Some((_, letter)) = self.dead.remove(&sequence) {
             self.deferred_bytes -= letter.0.len();
             removal.dead.push(letter);

@@ -17,6 +17,8 @@ pub(in crate::sink) struct Removal {
     /// The records for the retry spool, with their sequence numbers.
     pub(in crate::sink) deferred: Vec<(u64, Arc<EncodedRecord>)>,
     pub(in crate::sink) expired: u64,
+    /// The sequence numbers of the dead letters and expired records.
+    pub(in crate::sink) discarded: Vec<u64>,
     pub(in crate::sink) is_full: bool,
     bytes: usize,
 }
@@ -66,11 +68,12 @@ impl Window {
         let (mut pending, mut dead) = (self.pending.range(range.clone()).peekable(), self.dead.range(range).peekable());
         removal.to = loop {
             let sequence = pending.peek().map_or(u64::MAX, |(at, _)| **at);
-            if let Some((_, (start, letter))) = dead.next_if(|(at, _)| **at < sequence) {
+            if let Some((at, (start, letter))) = dead.next_if(|(at, _)| **at < sequence) {
                 if !removal.reserve(letter) {
                     break *start;
                 }
                 removal.dead.push(letter.clone());
+                removal.discarded.push(*at);
                 continue;
             }
             let Some((_, one)) = pending.next() else { break removal.to };
@@ -79,6 +82,7 @@ impl Window {
             }
             removal.deferred.push((sequence, Arc::new(Deferred { sequence, record: one.stored.clone() }.encode())));
         };
+        removal.discarded.extend(self.expired.range(self.head.sequence..removal.to.sequence));
         removal.expired = self.expired.range(self.head.sequence..removal.to.sequence).count() as u64;
         removal
     }

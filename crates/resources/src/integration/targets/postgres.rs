@@ -8,7 +8,7 @@ use crate::{
     InvalidResource,
     integration::{Secret, TlsSettings, redaction::HIDDEN_PATH},
 };
-use rollcall_postgres::DatabaseUrl;
+use rollcall_postgres::{DatabaseUrl, SslMode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -90,7 +90,17 @@ impl PostgresSinkSettings {
             }
             _ => {}
         }
-        if self.tls.is_some() && url.tls == Some(false) {
+        if url.tls_files.iter().any(Option::is_some) {
+            let problem = "move the files of sslrootcert, sslcert and sslkey into tls.ca, tls.certificate and tls.key";
+            return Err(InvalidResource::new("url", problem));
+        }
+        if url.ssl_mode == Some(SslMode::VerifyCa) && self.tls.as_ref().is_none_or(|tls| tls.ca.is_none()) {
+            return Err(InvalidResource::new(
+                "url",
+                "sslmode=verify-ca needs tls.ca; for a public authority, use verify-full",
+            ));
+        }
+        if self.tls.is_some() && url.ssl_mode == Some(SslMode::Disable) {
             return Err(InvalidResource::new("tls", "cannot be used with sslmode=disable in the url"));
         }
         if !(TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
@@ -163,6 +173,8 @@ mod tests {
     fn an_invalid_field_is_named() {
         for (field, value) in [
             ("url", json!("postgres://user:secret@db.invalid")),
+            ("url", json!("postgres://user@db.invalid?sslmode=verify-ca")),
+            ("url", json!("postgres://user@db.invalid?sslrootcert=ca.pem")),
             ("username", json!("other")),
             ("table", json!("a; DROP TABLE b")),
             ("position_table", json!("${topic}")),
@@ -185,6 +197,23 @@ mod tests {
             [("A:5432,b", true), ("b,a", true), ("b", true), ("a,c", false), ("a,b:1", false), ("a,b,c", false)]
         {
             assert_eq!(secrets_not_kept(&with_hosts(hosts), &with_hosts("a,b")).is_empty(), is_kept, "{hosts}");
+        }
+    }
+
+    #[test]
+    fn the_password_is_not_kept_if_another_server_could_get_it() {
+        let sink = |query, ca| json!({"url": format!("postgres://a?{query}"), "tls": {"ca": ca}});
+        for (stored, new, ca, is_kept) in [
+            ("", "sslmode=verify-ca", "old", false),
+            ("sslmode=verify-ca", "sslmode=no-verify", "old", false),
+            ("sslmode=verify-ca", "sslmode=verify-ca", "new", false),
+            ("sslmode=verify-ca", "sslmode=verify-ca", "old", true),
+            ("options=endpoint%3Da", "options=endpoint%3Db", "old", false),
+            ("channel_binding=require", "", "old", false),
+        ] {
+            let (stored, new) = (sink(stored, "old"), sink(new, ca));
+            let withheld = secrets_not_kept(new.as_object().unwrap(), stored.as_object().unwrap());
+            assert_eq!(withheld.is_empty(), is_kept, "{stored} {new}");
         }
     }
 
