@@ -57,7 +57,7 @@ pub(crate) fn resolve(
     let withheld = kind.keep_omitted_secrets(&mut without_secrets, Some(&body(stored))).withheld;
     for field in kept.into_iter().filter(|field| withheld.iter().any(|secret| is_within(field, secret))) {
         let problem =
-            "a stored secret is not kept when the type, host or port changes or TLS is turned off; give it again";
+            "a stored secret is not kept when the type, host, port or options change or TLS is weakened; give it again";
         errors.push(InvalidResource::new(field, problem));
     }
     if errors.is_empty() { Ok(fields) } else { Err(errors) }

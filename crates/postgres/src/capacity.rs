@@ -21,7 +21,7 @@ const FREE_PERCENT_LOGINS: isize = 20;
 /// With fewer free connections, a sink keeps no idle one.
 const FREE_PERCENT_MIN: isize = 5;
 /// The number of pools that may grow at the same moment without exceeding the headroom much.
-const CONCURRENT_POOLS: usize = 32;
+const CONCURRENT_POOLS: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sizing {

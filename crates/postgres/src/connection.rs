@@ -3,6 +3,7 @@
 use crate::{
     database_url::{Server, TargetSession},
     error::{Error, ServerError},
+    primary::{self, Primary},
     startup::{self, Config},
     statement::{Rows, Statement},
     wire::Wire,
@@ -18,8 +19,9 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 const RESPONSE_BYTES_PER_REQUEST_BYTE: usize = 8;
 /// A server that takes this long to fail, as one without a route does, counts as silent.
 const SLOW_FAILURE: Duration = Duration::from_millis(500);
-/// How long `prefer-standby` uses the primary before it tries a silent server again.
+/// How long a silent server is not tried if a primary is available.
 const STANDBY_RETRY_DELAY: Duration = Duration::from_secs(300);
+const REPLACED: &str = "another host has replaced this primary; to use it anyway, list only this host";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
@@ -36,8 +38,8 @@ pub(crate) enum State {
 pub(crate) struct ServerHistory {
     /// When each server last failed to respond. A successful connect removes it.
     silent: Mutex<BTreeMap<usize, Instant>>,
-    /// It is tried first, because a former primary may start again as a writable server.
-    primary: Mutex<Option<usize>>,
+    /// The primary that was chosen when all servers were last compared.
+    primary: Mutex<Option<Primary>>,
 }
 
 pub struct Connection {
@@ -53,12 +55,13 @@ impl Connection {
         Self::connect_avoiding(config, &ServerHistory::default()).await
     }
 
-    /// Tries the silent servers last.
+    /// Tries the silent servers last. An unknown primary is compared with the other servers before it is used.
     pub(crate) async fn connect_avoiding(config: &Config, history: &ServerHistory) -> Result<Self, Error> {
-        let (silent, primary, mut is_full) = (&history.silent, *history.primary.lock(), false);
+        let (silent, known) = (&history.silent, history.primary.lock().clone());
+        let (mut newest, mut is_full) = (None::<Primary>, false);
         let (started, servers, mut problems) = (Instant::now(), &config.url.servers, Vec::new());
         let mut order: Vec<_> = servers.iter().enumerate().collect();
-        order.sort_by_cached_key(|(index, _)| (silent.lock().get(index).copied(), Some(*index) != primary));
+        order.sort_by_cached_key(|(index, _)| silent.lock().get(index).copied());
         let (target, mut fallback) = (config.url.target_session, None);
         for (tried, (index, server)) in order.into_iter().enumerate() {
             if fallback.is_some() && silent.lock().get(&index).is_some_and(|at| at.elapsed() < STANDBY_RETRY_DELAY) {
@@ -69,19 +72,23 @@ impl Connection {
             let limit = share.min(config.url.connect_timeout.unwrap_or(Duration::MAX));
             let began = Instant::now();
             match tokio::time::timeout(limit, Self::open(config, server, limit)).await.unwrap_or(Err(Error::Timeout)) {
-                Ok((connection, is_suitable)) => {
+                Ok((connection, is_suitable, rows)) => {
                     silent.lock().remove(&index);
-                    let problem = match target {
-                        TargetSession::Primary | TargetSession::ReadWrite if is_suitable => {
-                            *history.primary.lock() = Some(index);
+                    let problem = match (target, Primary::parse(index, &rows)) {
+                        (_, Some(found)) if known.as_ref().is_some_and(|known| known.has_replaced(&found)) => REPLACED,
+                        (TargetSession::PreferStandby, _) if is_suitable => return Ok(connection),
+                        (_, found) if is_suitable && fallback.is_none() && (found.is_none() || found == known) => {
                             return Ok(connection);
                         }
-                        _ if is_suitable => return Ok(connection),
-                        TargetSession::PreferStandby => {
-                            fallback.get_or_insert(connection);
+                        (_, found) if is_suitable || target == TargetSession::PreferStandby => {
+                            let is_newer =
+                                found.as_ref().zip(newest.as_ref()).is_some_and(|(new, old)| new.has_replaced(old));
+                            if fallback.is_none() || is_newer {
+                                (fallback, newest) = (Some(connection), found);
+                            }
                             continue;
                         }
-                        TargetSession::Standby | TargetSession::ReadOnly => {
+                        (TargetSession::Standby | TargetSession::ReadOnly, _) => {
                             "the database is not a standby; check target_session_attrs"
                         }
                         _ => "the database is read-only; add the address of the primary",
@@ -97,26 +104,36 @@ impl Connection {
                 }
             }
         }
+        if newest.is_some() {
+            *history.primary.lock() = newest;
+        }
         let error = if is_full { Error::TooManyConnections } else { Error::Connection };
         fallback.ok_or_else(|| error(problems.join("; ")))
     }
 
-    /// Also returns whether the server matches `target_session_attrs`.
-    async fn open(config: &Config, server: &Server, limit: Duration) -> Result<(Self, bool), Error> {
+    /// Also returns whether the server matches `target_session_attrs`, and the result for [`Primary`].
+    async fn open(config: &Config, server: &Server, limit: Duration) -> Result<(Self, bool, Rows), Error> {
         let (wire, process_id) = startup::open(config, server, limit).await?;
         let mut connection = Connection { wire, process_id, state: State::Idle };
         // A pooler does not pass on the parameters with which a server reports this.
         let condition = match config.url.target_session {
             // PgBouncer accepts logins while its database is down.
             TargetSession::Any if config.url.has_several_hosts() => "true",
-            TargetSession::Any => return Ok((connection, true)),
+            TargetSession::Any => return Ok((connection, true, Rows::default())),
             TargetSession::Primary => "NOT pg_is_in_recovery()",
             TargetSession::Standby | TargetSession::PreferStandby => "pg_is_in_recovery()",
             TargetSession::ReadWrite => "current_setting('transaction_read_only') = 'off'",
             TargetSession::ReadOnly => "current_setting('transaction_read_only') = 'on'",
         };
-        let result = connection.query(&[format!("SELECT {condition} AS suitable").as_str().into()], limit).await?;
-        Ok((connection, result[0].get(0, "suitable") == Some("t")))
+        let mut statements = vec![Statement::from(format!("SELECT {condition} AS suitable").as_str())];
+        statements.extend(config.url.has_several_hosts().then(|| primary::QUERY.into()));
+        let mut results = match connection.query(&statements, limit).await {
+            // Some compatible databases have no timelines.
+            Err(Error::Server(_)) => connection.query(&statements[..1], limit).await,
+            results => results,
+        }?;
+        let is_suitable = results.remove(0).get(0, "suitable") == Some("t");
+        Ok((connection, is_suitable, results.pop().unwrap_or_default()))
     }
 
     /// Runs the statements in one round trip, up to the first error. Returns one result for each. The timeout applies

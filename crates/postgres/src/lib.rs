@@ -11,6 +11,7 @@ mod database_url;
 mod error;
 mod inventory;
 mod pool;
+mod primary;
 mod startup;
 mod statement;
 mod wire;

@@ -59,6 +59,20 @@ impl Postgres {
         Some(postgres)
     }
 
+    /// Starts an asynchronous streaming standby with the default options.
+    #[must_use]
+    pub fn start_standby(&self) -> Postgres {
+        let (home, programs, port) = (Home::create(), self.programs.clone(), free_port());
+        let primary = format!("host={} port={} user={SUPERUSER}", self.home.path(""), self.port);
+        let arguments = ["-D", "data", "-d", &primary, "--write-recovery-conf", "--checkpoint=fast", "--no-sync"];
+        output(home.command(&programs.join("pg_basebackup")).args(arguments)).expect("pg_basebackup failed");
+        let settings = vec![format!("primary_conninfo = '{primary}'")];
+        configure(&home, port, &PostgresOptions { settings, ..PostgresOptions::default() });
+        let mut standby = Postgres { server: spawn(&home, &programs), programs, port, home };
+        standby.wait_until_ready();
+        standby
+    }
+
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
@@ -162,7 +176,10 @@ fn configure(home: &Home, port: u16, options: &PostgresOptions) {
     lines.extend(options.client_ca.iter().map(|ca| format!("ssl_ca_file = '{}'", home.write("ca.crt", ca))));
     lines.extend_from_slice(&options.settings);
     home.write("data/postgresql.auto.conf", &lines.join("\n"));
-    let hba = format!("local all all trust\n{}\nhost all all 127.0.0.0/8 scram-sha-256\n", options.hba.join("\n"));
+    let hba = format!(
+        "local all,replication all trust\n{}\nhost all all 127.0.0.0/8 scram-sha-256\n",
+        options.hba.join("\n")
+    );
     home.write("data/pg_hba.conf", &hba);
 }
 

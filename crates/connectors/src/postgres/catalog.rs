@@ -22,7 +22,7 @@ const VERSION: &str =
 const COLUMNS: &str = "\
 SELECT attname AS name, base.*, attgenerated <> '' AS is_generated, \
  attidentity <> '' OR pg_get_expr(adbin, adrelid) LIKE 'nextval(%' AS is_serial, \
- atthasdef OR attidentity <> '' AS has_default, \
+ atthasdef OR attidentity <> '' AS has_default, NOT attnotnull AS is_nullable, \
  has_column_privilege(attrelid, attnum, 'INSERT') AS is_granted, \
  attnotnull AND (SELECT typdefault IS NULL FROM pg_type WHERE oid = atttypid) AS needs_value, \
  has_column_privilege(attrelid, attnum, 'SELECT') AS is_readable, \
@@ -39,6 +39,7 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) value_type: ColumnType,
     pub(super) has_default: bool,
+    pub(super) is_nullable: bool,
     pub(super) is_generated: bool,
     /// It is `NOT NULL` without a default, and the user may read and insert it.
     pub(super) is_mandatory: bool,
@@ -133,6 +134,7 @@ fn columns_of(rows: &Rows) -> Vec<Column> {
         name: rows.get(row, "name").unwrap_or_default().to_owned(),
         value_type: ColumnType::new(rows.get(row, "type").unwrap_or_default(), is(row, "is_array")),
         has_default: is(row, "has_default"),
+        is_nullable: is(row, "is_nullable"),
         is_generated: is(row, "is_generated"),
         is_mandatory: !is(row, "has_default")
             && is(row, "needs_value")

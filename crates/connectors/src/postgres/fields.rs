@@ -55,6 +55,13 @@ impl<'a> Fields<'a> {
         self.of_output(&path.keys).filter(|_| !is_message_id).or_else(|| self.of_inner_payload(&path.keys))
     }
 
+    /// Only a rule can give another value, so that a publisher cannot write the rows of other clients.
+    pub(super) fn client_id(&self, path: &FieldPath) -> Value<'_> {
+        self.of_output(&path.keys)
+            .filter(|_| self.is_trusted)
+            .unwrap_or_else(|| Value::Text(self.record.client_id.as_str().into()))
+    }
+
     fn of_output(&self, keys: &[String]) -> Option<Value<'_>> {
         let (name, rest) = keys.split_first()?;
         let value = json::member(&self.output, name).or_else(|| json::elements(self.json).nth(name.parse().ok()?))?;

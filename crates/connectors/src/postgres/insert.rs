@@ -54,7 +54,8 @@ pub(super) fn split<'a>(mapping: &Mapping, mut rows: &'a [&'a Row]) -> Vec<&'a [
     while let Some(first) = rows.first() {
         let mut keys = BTreeSet::new();
         let fits = |row: &&'a Row| {
-            mapping.key_names.is_empty() || (row.has_same_columns(first) && keys.insert(row.key(mapping)))
+            mapping.key_names.is_empty()
+                || ((!mapping.is_by_name || row.has_same_columns(first)) && keys.insert(row.key(mapping)))
         };
         let (part, rest) = rows.split_at(rows.iter().copied().take(rows_max).take_while(fits).count());
         parts.push(part);
@@ -64,7 +65,7 @@ pub(super) fn split<'a>(mapping: &Mapping, mut rows: &'a [&'a Row]) -> Vec<&'a [
 }
 
 pub(super) fn statement(mapping: &Mapping, rows: &[&Row]) -> Statement {
-    let is_used = |column: &usize| rows.iter().any(|row| row.cells[*column].is_some());
+    let is_used = |column: &usize| !mapping.is_by_name || rows.iter().any(|row| row.cells[*column].is_some());
     let columns: Vec<_> = (0..mapping.columns.len()).filter(is_used).collect();
     let names: Vec<_> = columns.iter().map(|column| mapping.columns[*column].sql_name.as_str()).collect();
     let (mut values, mut parameters) = (String::new(), Vec::with_capacity(rows.len() * columns.len()));
@@ -74,6 +75,7 @@ pub(super) fn statement(mapping: &Mapping, rows: &[&Row]) -> Statement {
         for column in &columns {
             values += std::mem::replace(&mut separator, ",");
             match &row.cells[*column] {
+                Some(Parameter::Null) if mapping.columns[*column].writes_null => values += "NULL",
                 None | Some(Parameter::Null) => values += "DEFAULT",
                 Some(value) => {
                     parameters.push(value.clone());

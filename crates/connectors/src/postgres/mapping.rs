@@ -10,7 +10,7 @@ use rollcall_postgres::{Parameter, quote_identifier};
 use rollcall_resources::integration::{FieldPath, PostgresSinkSettings};
 use rollcall_types::Record;
 
-/// One value for each mapped column. `Null` stands for the default. So does `None`, but an upsert leaves that column.
+/// One value for each mapped column. `None` is the default, but an upsert by name leaves that column.
 pub(super) type Cells = Vec<Option<Parameter>>;
 
 pub(super) struct MappedColumn {
@@ -19,6 +19,10 @@ pub(super) struct MappedColumn {
     field: FieldPath,
     /// Without a version, an upsert would silently change nothing.
     is_required: bool,
+    /// A null field overrides the default.
+    pub(super) writes_null: bool,
+    /// It is named `client_id`, and has no configured field.
+    is_client_id: bool,
 }
 
 pub(super) struct Mapping {
@@ -29,7 +33,7 @@ pub(super) struct Mapping {
     pub(super) key_names: Vec<String>,
     pub(super) key: Vec<usize>,
     pub(super) version_name: Option<String>,
-    is_by_name: bool,
+    pub(super) is_by_name: bool,
     has_json_template: bool,
 }
 
@@ -58,7 +62,11 @@ impl Mapping {
                 None => return None,
             };
             let is_required = version_name.as_ref() == Some(&sql_name) && !column.has_default;
-            Some(MappedColumn { sql_name, column: column.clone(), field, is_required })
+            let writes_null = column.has_default && column.is_nullable && !is_needed;
+            let is_client_id = column.name.eq_ignore_ascii_case("client_id")
+                && column.value_type.is_text()
+                && configured.iter().all(|(name, _)| *name != sql_name);
+            Some(MappedColumn { sql_name, column: column.clone(), field, is_required, writes_null, is_client_id })
         };
         let columns: Vec<_> = table.columns.iter().filter_map(map).collect();
         if columns.is_empty() {
@@ -78,7 +86,13 @@ impl Mapping {
         let fields = Fields::new(record, self.has_json_template);
         let mut cells = Vec::with_capacity(self.columns.len());
         for mapped in &self.columns {
-            let value = if self.is_by_name { mapped.find_by_name(&fields, record) } else { fields.get(&mapped.field) };
+            let value = if mapped.is_client_id {
+                Some(fields.client_id(&mapped.field))
+            } else if self.is_by_name {
+                mapped.find_by_name(&fields)
+            } else {
+                fields.get(&mapped.field)
+            };
             let cell = value.map(|value| mapped.column.value_type.convert(&value)).transpose();
             let cell = cell.map_err(|problem| format!("column {}: {problem}", mapped.sql_name))?;
             if mapped.is_required && matches!(cell, None | Some(Parameter::Null)) {
@@ -92,21 +106,17 @@ impl Mapping {
                 self.table.name
             ));
         }
-        for cell in cells.iter_mut().filter(|_| !self.is_by_name) {
-            cell.get_or_insert(Parameter::Null);
-        }
         Ok(cells)
     }
 }
 
 impl MappedColumn {
-    fn find_by_name<'a>(&self, fields: &'a Fields<'_>, record: &'a Record) -> Option<Value<'a>> {
+    fn find_by_name<'a>(&self, fields: &'a Fields<'_>) -> Option<Value<'a>> {
         let Column { name, value_type, has_default, .. } = &self.column;
         // Such a column is the table's own key, and not meant for the id of the message.
         if name.eq_ignore_ascii_case("id") && (*has_default || !value_type.is_text()) {
             return fields.own_id(&self.field);
         }
-        let is_client_id = name == "client_id" && value_type.is_text();
-        fields.get(&self.field).or_else(|| is_client_id.then(|| Value::Text(record.client_id.as_str().into())))
+        fields.get(&self.field)
     }
 }

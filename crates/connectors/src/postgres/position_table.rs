@@ -8,7 +8,7 @@ use super::{
 use rollcall_postgres::{Error, Rows, Statement};
 use rollcall_resources::integration::{PostgresSinkSettings, SinkRecord, TableName};
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 const COLUMNS: &str = "(stream text PRIMARY KEY, position jsonb NOT NULL, updated_at timestamptz NOT NULL)";
 
@@ -173,9 +173,20 @@ impl PositionTable {
         Some(statement(&sql, [&start, &end, identity_key, &removed_before.to_string()]))
     }
 
-    pub(super) fn set_row_count(&self, identity_key: &str, rows: u64) -> Statement {
-        let sql = format!("UPDATE {} SET position = position || $2::jsonb WHERE stream = $1", self.name);
-        statement(&sql, [identity_key, &json!({"rows": rows}).to_string()])
+    pub(super) fn merge(&self, key: &str, fields: &Value) -> Statement {
+        let name = &self.name;
+        let sql = format!("UPDATE {name} SET position = position || $2::jsonb, updated_at = now() WHERE stream = $1");
+        statement(&sql, [key, &fields.to_string()])
+    }
+
+    /// Selects when another cluster last checked the same status table.
+    pub(super) fn foreign_check(&self, cluster_id: &str, table: &str) -> Statement {
+        let sql = format!(
+            "SELECT max(updated_at) AS time FROM {} WHERE position->>'oid' = to_regclass($2)::oid::text \
+             AND split_part(stream, '/', 1) <> $1",
+            self.name
+        );
+        statement(&sql, [cluster_id, table])
     }
 
     pub(super) fn get(&self, key: &str) -> Statement {

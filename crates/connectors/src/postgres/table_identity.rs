@@ -1,38 +1,79 @@
 //! Detects that a table has lost rows: it was replaced or emptied, or its database has lost commits.
 
 use super::{
-    Tables, database::Database, failure::Failure, position_table::SERVER_START, timeout_of, transaction::statement,
+    Tables,
+    database::Database,
+    failure::Failure,
+    position_table::SERVER_START,
+    timeout_of,
+    transaction::{Transaction, statement},
 };
 use crate::context::Context;
 use rollcall_postgres::Statement;
 use rollcall_resources::integration::{ConnectorError, PostgresSinkSettings};
 use serde::Deserialize;
+use serde_json::json;
 use std::{sync::Arc, time::Duration};
 
 const COUNTED_ROWS_MAX: u64 = 10_000;
 /// A table counts as emptied if it shrinks by this factor, because new events refill it at once.
 const EMPTIED_FACTOR: u64 = 10;
+/// A check may be lost, so it waits for neither the disk nor a standby.
+const NO_FLUSH: &str = "SET LOCAL synchronous_commit = off";
 
 /// The row of a status table in the position table.
 #[derive(Default, Deserialize)]
+#[serde(default)]
 struct Identity {
     /// A stream that finds lost commits clears it.
     table: Option<String>,
     /// The start time of the server at the last load.
     started: String,
     rows: u64,
+    /// `TRUNCATE` changes it, but so does a rewrite that keeps the rows.
+    file: String,
+    /// Every lower transaction id had ended at the last check.
+    horizon: String,
 }
 
 impl Identity {
     fn query(table: &str) -> Statement {
         // A crash empties an unlogged table, and leaves the positions.
         let sql = format!(
-            "SELECT jsonb_build_object('started', started, \
-             'table', concat_ws(' ', oid, relfilenode, CASE relpersistence WHEN 'u' THEN started END), \
+            "SELECT jsonb_build_object('started', started, 'oid', oid::text, 'file', relfilenode::text, \
+             'horizon', pg_snapshot_xmin(pg_current_snapshot())::xid::text, \
+             'table', concat_ws(' ', oid, CASE relpersistence WHEN 'u' THEN started END), \
              'rows', (SELECT count(*) FROM (SELECT FROM {table} LIMIT {COUNTED_ROWS_MAX}) counted)) AS identity \
              FROM pg_class, ({SERVER_START}) server WHERE oid = to_regclass($1)"
         );
         statement(&sql, [table])
+    }
+
+    /// Returns true if the table's new file has a row that cannot have been inserted after a `TRUNCATE`.
+    ///
+    /// `VACUUM FULL` and `CLUSTER` keep the transaction ids of rows. `ALTER TABLE` gives them that of its column. pg_repack
+    /// copies them before it replaces the files, but a restore and a `CLUSTER` look the same.
+    async fn is_rewrite_of(
+        &self,
+        last: &Identity,
+        table: &str,
+        transaction: &mut Transaction<'_>,
+    ) -> Result<bool, Failure> {
+        let privilege = statement("SELECT WHERE has_table_privilege($1, 'SELECT')", [table]);
+        if transaction.query(&[privilege]).await?[0].rows.is_empty() {
+            return Ok(false);
+        }
+        let (is_complete, was_empty) = (self.rows * 2 > last.rows, last.rows == 0);
+        let sql = format!(
+            "SELECT FROM (SELECT age(xmin) AS age FROM {table} LIMIT {COUNTED_ROWS_MAX}) sample \
+             WHERE age > age($2::xid) AND age($2::xid) >= 0 \
+             OR {is_complete} AND age IN (SELECT age(xmin) FROM pg_attribute WHERE attrelid = to_regclass($1)) \
+             OR {is_complete} AND ({was_empty} \
+             OR EXISTS (SELECT FROM pg_extension WHERE extname ~ '^pg_(repack|squeeze)$')) \
+             AND age > (SELECT max(age(xmin)) FROM pg_class WHERE oid = to_regclass($1) \
+             OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique)) LIMIT 1"
+        );
+        Ok(!transaction.query(&[statement(&sql, [table, &last.horizon])]).await?[0].rows.is_empty())
     }
 
     fn parse(json: &str) -> Self {
@@ -65,9 +106,14 @@ impl TableIdentity {
             let results = transaction.query(&[Identity::query(&mapping.table.name), positions.get(&key)]).await?;
             let (json, stored) = (results[0].get(0, "identity").unwrap_or_default(), results[1].get(0, "position"));
             let [current, last] = [json, stored.unwrap_or_default()].map(Identity::parse);
-            let is_changed = current.table != last.table || current.rows * EMPTIED_FACTOR < last.rows;
-            let count = (!is_changed && current.rows != last.rows).then(|| positions.set_row_count(&key, current.rows));
-            transaction.commit(Vec::from_iter(count)).await?;
+            let is_changed = current.table != last.table
+                || current.rows * EMPTIED_FACTOR < last.rows
+                || (current.file != last.file
+                    && !current.is_rewrite_of(&last, &mapping.table.name, &mut transaction).await?);
+            // The update also shows other clusters that this one is running.
+            let seen = json!({"rows": current.rows, "file": current.file, "horizon": current.horizon});
+            let update = positions.merge(&key, &if is_changed { json!({}) } else { seen });
+            transaction.commit([NO_FLUSH.into(), update]).await?;
             let (database, store, started) = (database.clone(), positions.set(&key, json), current.started);
             let identity = TableIdentity { is_first: stored.is_none(), database, timeout, started, store };
             Ok::<_, Failure>(is_changed.then_some(identity))

@@ -1,13 +1,16 @@
 //! The PostgreSQL sink against a real server.
 
 mod access;
+mod capacity;
+mod failover;
 mod locks;
 mod losses;
 mod positions;
 mod rows;
 
-use crate::batches::{context, record, send, settings};
+use crate::batches::{PROMPTLY, context, record, send, settings};
 use rollcall_connectors::postgres;
+use rollcall_postgres::{Config, DatabaseUrl};
 use rollcall_resources::integration::{PostgresSinkSettings, Sink, SinkRecord};
 use rollcall_test_servers::{DATABASE, PASSWORD, PgBouncer, Postgres, PostgresOptions, USERNAME};
 use serde_json::{Value, json};
@@ -46,6 +49,12 @@ impl Target {
     }
 }
 
+fn config(hosts: &str, parameters: &str) -> Config {
+    let url = DatabaseUrl::parse(&format!("postgres://{hosts}/{DATABASE}?{parameters}")).unwrap();
+    let (user, password) = (USERNAME.to_owned(), Some(PASSWORD.to_owned()));
+    Config { url, user, password, tls: None, ca_option: "", connect_timeout: PROMPTLY }
+}
+
 /// Returns the first records of a new stream.
 fn stream<P: Into<Vec<u8>>>(payloads: impl IntoIterator<Item = P>) -> Vec<SinkRecord> {
     let name = rand::random::<u64>().to_string();
@@ -68,12 +77,14 @@ async fn records_become_rows_exactly_once_through_pgbouncer() {
     rows::a_rejected_row_does_not_affect_its_batch(&target).await;
     rows::an_upsert_keeps_the_last_record_of_each_key(&target).await;
     rows::an_upsert_keeps_the_not_null_columns_that_it_does_not_write(&target).await;
+    rows::a_payload_cannot_replace_the_client_id(&target).await;
     rows::views_and_quoted_names_work(&target).await;
     positions::a_repeated_record_gets_its_first_outcome(&target).await;
     positions::a_changed_or_missing_table_repeats_and_loses_nothing(&target).await;
     positions::other_records_with_the_same_numbers_are_new(&target).await;
     positions::only_an_unwritten_record_can_be_skipped(&target).await;
     positions::waiting_records_do_not_enlarge_the_position(&target).await;
+    positions::dead_letters_behind_a_waiting_record_leave_the_position(&target).await;
     locks::locked_rows_delay_only_their_keys(&target).await;
     locks::a_locked_table_is_an_outage(&target).await;
     positions::a_stuck_leader_does_not_block_its_successor(&target).await;

@@ -10,7 +10,10 @@ use rollcall_presence::ClientSelection;
 use rollcall_resources::integration::{CompiledSink, SinkTarget};
 use rollcall_types::{ClientId, InboxGroup, PartitionId};
 use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
 /// Later passes find the rows that came from elsewhere, such as the cluster that a restored one replaces.
 const PASS_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -23,34 +26,61 @@ pub(crate) async fn run(leader: &GroupLeader, name: &Arc<str>, sink: &CompiledSi
     if !sink.enabled || settings.online_column.is_none() || leader.group != InboxGroup::for_partition(PartitionId(0)) {
         return;
     }
-    let (context, mut due, mut has_checked) = (leader.context(name, leader.group.0), Instant::now(), false);
-    loop {
-        while !status_sinks(&leader.node).contains(name) {
+    let (node, context, pass_due) = (&leader.node, leader.context(name, leader.group.0), Notify::new());
+    let await_rule = || async {
+        while !status_sinks(node).contains(name) {
             // Records may expire while the rule is disabled.
-            due = Instant::now();
+            pass_due.notify_one();
             sleep(CHECK_INTERVAL).await;
         }
-        // The sink's delivery reports the failures of the database.
-        if sink.load_destination.is_some()
-            && let Ok(changed) = TableIdentity::if_changed(settings, context.clone()).await
-        {
-            if let Some(identity) = changed {
-                let is_first_load =
-                    identity.is_first && !has_checked && is_loading(&leader.node, name, sink).await == Ok(true);
-                let is_requested = is_first_load || request(&leader.node, name, Vec::new()).await.is_ok();
-                if is_requested && identity.store().await.is_ok() {
-                    tracing::info!(sink = &**name, "loading a status table that is new or may have lost rows");
-                    due = Instant::now();
+    };
+    let check_identity = async {
+        let mut has_checked = false;
+        loop {
+            await_rule().await;
+            // The sink's delivery reports the failures of the database.
+            if let Ok(changed) = TableIdentity::if_changed(settings, context.clone()).await {
+                let is_first_check = !std::mem::replace(&mut has_checked, true);
+                let is_loaded = match changed {
+                    Some(identity) => load(node, name, sink, identity, is_first_check).await,
+                    None => false,
+                };
+                if is_loaded || is_first_check {
+                    pass_due.notify_one();
                 }
             }
-            has_checked = true;
+            sleep(IDENTITY_INTERVAL).await;
         }
-        if due <= Instant::now() {
-            check_table(&leader.node, name, OnlineRows::new(settings, context.clone())).await;
-            due = Instant::now() + PASS_INTERVAL;
+    };
+    let correct_rows = async {
+        loop {
+            let _ = timeout(PASS_INTERVAL, pass_due.notified()).await;
+            await_rule().await;
+            check_table(node, name, OnlineRows::new(settings, context.clone())).await;
         }
-        sleep(IDENTITY_INTERVAL).await;
+    };
+    tokio::join!(check_identity, correct_rows);
+}
+
+/// Returns true if a load has started.
+async fn load(
+    node: &Integration,
+    name: &Arc<str>,
+    sink: &CompiledSink,
+    identity: TableIdentity,
+    is_first_check: bool,
+) -> bool {
+    if sink.load_destination.is_none() {
+        drop(identity.store().await);
+        return false;
     }
+    let is_first_load = identity.is_first && is_first_check && is_loading(node, name, sink).await == Ok(true);
+    let has_started =
+        (is_first_load || request(node, name, Vec::new()).await.is_ok()) && identity.store().await.is_ok();
+    if has_started {
+        tracing::info!(sink = &**name, "loading a status table that is new or may have lost rows");
+    }
+    has_started
 }
 
 /// Like the sink's delivery, it waits for the database without limit.
@@ -69,7 +99,7 @@ async fn check_table(node: &Integration, sink: &str, mut rows: OnlineRows<'_>) {
             }
             Err(error) => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(sink, error = ?error.message, "cannot read the status table; retrying");
+                    tracing::warn!(sink, error = ?error.message, "cannot check the status table; retrying");
                 }
                 sleep(FAILURE_DELAY).await;
             }

@@ -268,7 +268,7 @@ fn unchanged(tag: Option<u64>) -> Condition {
 
 fn withheld_secrets_warning(fields: &[&str]) -> Option<ResourceWarning> {
     let message = format!(
-        "stored secrets are not kept when the type, host or port changes or TLS is turned off; give {} again",
+        "stored secrets are not kept when the type, host, port or options change or TLS is weakened; give {} again",
         fields.join(" and ")
     );
     Some(ResourceWarning::new("secrets_not_kept", *fields.first()?, message))

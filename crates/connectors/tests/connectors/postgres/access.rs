@@ -1,11 +1,11 @@
 //! Logins, TLS, privileges and the number of connections.
 
-use super::{Target, numbers};
+use super::{Target, config, numbers};
 use crate::batches::{PROMPTLY, WRONG_PASSWORD, assert_unusable, context, identity, send, send_with_retries};
 use futures_util::future::join_all;
 use rollcall_connectors::{Context, postgres};
-use rollcall_postgres::{Config, DatabaseUrl, Pool};
-use rollcall_test_servers::{DATABASE, PASSWORD, PgBouncer, PostgresOptions, USERNAME, free_port};
+use rollcall_postgres::{Pool, Sizing};
+use rollcall_test_servers::{DATABASE, PASSWORD, PgBouncer, PostgresOptions, free_port};
 use serde_json::json;
 
 #[tokio::test]
@@ -49,23 +49,19 @@ async fn a_sink_follows_the_writable_host() {
     set_read_only(&mut second, true);
     assert_eq!(send_with_retries(&mut *sink, &numbers([2])).await, []);
     assert_eq!([first.numbers("data"), second.numbers("data")], ["2", "1"]);
-    let config = |hosts: &str, parameter: &str| {
-        let url = DatabaseUrl::parse(&format!("postgres://{hosts}/{DATABASE}?{parameter}")).unwrap();
-        let (user, password) = (USERNAME.to_owned(), Some(PASSWORD.to_owned()));
-        Config { url, user, password, tls: None, ca_option: "", connect_timeout: PROMPTLY }
-    };
     for (wanted, expected) in [("read-only", Some("1")), ("prefer-standby", Some("2")), ("standby", None)] {
         let config =
             config(&format!("{},{}", first.address, second.address), &format!("target_session_attrs={wanted}"));
-        let rows = Pool::new(1, move || Ok(config.clone())).query(&["TABLE data".into()], PROMPTLY).await;
+        let rows =
+            Pool::new(1, Sizing::Logins, move || Ok(config.clone())).query(&["TABLE data".into()], PROMPTLY).await;
         assert_eq!(rows.as_ref().ok().and_then(|rows| rows[0].get(0, "n")), expected, "{wanted}");
     }
     // A pooler accepts logins without its database.
     let Some(pooler) = PgBouncer::start("a host list with a pooler", &second.server) else { return };
     let hosts = format!("{},{},{}", silent.local_addr().unwrap(), pooler.address(), first.address);
     let config = config(&hosts, "connect_timeout=2");
-    let pool = Pool::new(2, move || Ok(config.clone()));
-    let _busy = pool.acquire().await.unwrap();
+    let pool = Pool::new(2, Sizing::Logins, move || Ok(config.clone()));
+    let _busy = pool.acquire(PROMPTLY).await.unwrap();
     assert!(attempts() > 0);
     second.server.stop();
     assert_eq!(pool.query(&["TABLE data".into()], PROMPTLY).await.unwrap()[0].get(0, "n"), Some("2"));
@@ -74,6 +70,13 @@ async fn a_sink_follows_the_writable_host() {
 
 async fn each_failure_names_its_cause(target: &Target, ca: &str) {
     let by_name = format!("postgres://localhost:{}/{DATABASE}", target.server.port());
+    let with = |query: &str, ca: &str| json!({"url": format!("{by_name}?{query}"), "tls": {"ca": ca}});
+    let (other_ca, mut md5) = (identity().certificate, with("sslmode=verify-ca&channel_binding=require", ca));
+    md5["username"] = json!("writer");
+    for (query, ca) in [("sslmode=verify-ca&channel_binding=require", ca), ("sslmode=no-verify", &other_ca)] {
+        let more = with(&format!("{query}&options=-c%20search_path%3Diot"), ca);
+        assert_eq!(postgres::test(&target.settings("data", more), context()).await, Ok(()), "{query}");
+    }
     for (more, phrase) in [
         (json!({"url": format!("postgres://127.0.0.1:{}", free_port())}), "connection refused"),
         (json!({"url": format!("postgres://{}/other", target.address)}), "database \"other\" does not exist"),
@@ -85,6 +88,8 @@ async fn each_failure_names_its_cause(target: &Target, ca: &str) {
             json!({"url": by_name.replace("//", &format!("//127.0.0.1:{},", free_port())), "tls": {"ca": ca}}),
             "host in subjectAltName",
         ),
+        (with("sslmode=verify-ca", &other_ca), "not signed by a trusted authority"),
+        (md5, "remove channel_binding"),
         (json!({"username": "reader"}), "read-only"),
         (json!({"table": "data"}), "does not exist"),
         (json!({"columns": {"m": "n"}}), "it has n, topic"),

@@ -1,11 +1,11 @@
 //! Rows and tables that another session has locked.
 
-use super::{Target, numbers, stream};
+use super::{Target, config, numbers, stream};
 use crate::batches::{PROMPTLY, assert_outage, assert_rejected, context, send, send_with_retries};
 use rollcall_connectors::{Context, postgres};
-use rollcall_postgres::{Config, Connection, DatabaseUrl};
+use rollcall_postgres::Connection;
 use rollcall_resources::integration::RecordOutcome::{Delivered, Rejected, Unavailable, Unsettled};
-use rollcall_test_servers::{DATABASE, PASSWORD, USERNAME};
+use rollcall_test_servers::DATABASE;
 use serde_json::json;
 use std::time::Duration;
 use tokio::{
@@ -14,10 +14,7 @@ use tokio::{
 };
 
 async fn hold(target: &Target, sql: &str) -> Connection {
-    let url = DatabaseUrl::parse(&format!("postgres://{}/{DATABASE}", target.server.address())).unwrap();
-    let (user, password) = (USERNAME.to_owned(), Some(PASSWORD.to_owned()));
-    let config = Config { url, user, password, tls: None, ca_option: "", connect_timeout: PROMPTLY };
-    let mut connection = Connection::connect(&config).await.unwrap();
+    let mut connection = Connection::connect(&config(&target.server.address(), "")).await.unwrap();
     connection.query(&["BEGIN".into(), sql.into()], PROMPTLY).await.unwrap();
     connection
 }

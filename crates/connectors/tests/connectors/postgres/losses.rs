@@ -2,7 +2,10 @@
 
 use super::{Target, numbers};
 use crate::batches::{context, send_with_retries};
-use rollcall_connectors::postgres::{self, TableIdentity};
+use rollcall_connectors::{
+    Context,
+    postgres::{self, OnlineRows, TableIdentity},
+};
 use rollcall_test_servers::PostgresOptions;
 use serde_json::json;
 
@@ -40,10 +43,25 @@ async fn only_a_loss_of_rows_changes_the_identity_of_a_table() {
     send_with_retries(&mut *new_leader(2), &batch[2..]).await;
     assert!(needs_load().await);
 
-    for (sql, expected) in
-        [("DELETE FROM status WHERE n = 0", false), ("DELETE FROM status", true), ("TRUNCATE status", true)]
-    {
+    for (sql, expected) in [
+        ("VACUUM FULL status", false),
+        ("CLUSTER status USING status_pkey", false),
+        ("ALTER TABLE status ALTER n TYPE bigint", false),
+        ("TRUNCATE status; INSERT INTO status VALUES (0), (1), (2); VACUUM FULL status", true),
+        ("DELETE FROM status WHERE n = 1; VACUUM FULL status", false),
+        ("DELETE FROM status WHERE n = 0", false),
+        ("DELETE FROM status", true),
+        ("TRUNCATE status", true),
+    ] {
         target.sql(sql);
         assert_eq!([needs_load().await, needs_load().await], [expected, false], "{sql}");
     }
+
+    // Another cluster must not set this one's clients offline.
+    target.sql("INSERT INTO status VALUES (1, true)");
+    assert_eq!(OnlineRows::new(&settings, context()).next_page().await, Ok(Some(vec!["1".to_owned()])));
+    let mut foreign = OnlineRows::new(&settings, Context { cluster_id: "other".into(), ..context() });
+    assert_eq!(foreign.next_page().await, Ok(Some(Vec::new())));
+    assert!(!needs_load().await);
+    assert!(foreign.next_page().await.unwrap_err().message.contains("another cluster"));
 }

@@ -102,3 +102,17 @@ pub(super) async fn waiting_records_do_not_enlarge_the_position(target: &Target)
     assert_eq!(target.sql("SELECT count(*), count(DISTINCT n) FROM overtaken"), "6999|5999");
     assert_eq!(stored("count(*)"), "1");
 }
+
+pub(super) async fn dead_letters_behind_a_waiting_record_leave_the_position(target: &Target) {
+    target.sql("CREATE TABLE discarded (n int CHECK (n % 8 <> 1))");
+    let (all, mut sink) = (numbers(0..2_400), target.sink("discarded", json!({})));
+    // The first record waits, and the second expires unsent.
+    let rejected = send(&mut *sink, &all[2..2_399]).await;
+    sink.note_discarded(&Vec::from_iter(rejected.iter().map(|(index, _)| *index as u64 + 2).chain([1])));
+    send(&mut *sink, &all[2_399..]).await;
+    let size =
+        format!("SELECT sum(length(position::text)) < 200 FROM rollcall_positions WHERE stream ~ '/{}'", all[0].stream);
+    assert_eq!(target.sql(&size), "t");
+    send(&mut *sink, &all[..1]).await;
+    assert_eq!(target.sql("SELECT count(*) FROM discarded"), "2100");
+}

@@ -30,6 +30,7 @@ pub(super) async fn values_are_converted_to_the_types_of_their_columns(target: &
         ("text[]", r#"["a\",b","NULL"]"#, r#"{"a\",b","NULL"}"#),
         ("bytea[]", r#"["a"]"#, r#"{"\\x61"}"#),
         ("moment[]", "[0]", r#"{"1970-01-01 00:00:00+00"}"#),
+        ("int DEFAULT 7", "null", ""),
         ("int NOT NULL DEFAULT 7", "null", "7"),
     ];
     let named = cases.iter().enumerate().map(|(n, case)| (format!("c{n} {}", case.0), format!("\"c{n}\":{}", case.1)));
@@ -131,4 +132,11 @@ pub(super) async fn views_and_quoted_names_work(target: &Target) {
     let batch = stream([r#"{"a":[0,{"b":2}]}"#, "{}", r#"{"a":"[0,{\"b\":3}]"}"#]);
     assert_eq!(send(&mut *target.sink(r#""A View""#, columns), &batch).await, []);
     assert_eq!(target.sql("TABLE base"), "1|1|\n2|2|device\n3|5|device\n4|3|device");
+}
+
+pub(super) async fn a_payload_cannot_replace_the_client_id(target: &Target) {
+    target.sql("CREATE TABLE owned (client_id text)");
+    let batch = stream([r#"{"client_id": "other"}"#, r#"{"payload": {"client_id": "other"}}"#]);
+    assert_eq!(target.write("owned", &batch).await, []);
+    assert_eq!(target.sql("SELECT DISTINCT * FROM owned"), batch[0].record.client_id.as_str());
 }
