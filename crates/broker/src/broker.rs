@@ -135,6 +135,7 @@ impl Broker {
             peer_client,
             registry: connections.0.clone(),
             expiries: Arc::default(),
+            queue_memory: Arc::default(),
             session_tasks: TaskTracker::new(),
             publish_tasks: TaskTracker::new(),
         };

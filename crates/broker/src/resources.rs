@@ -14,12 +14,14 @@ use crate::{
     traces::TraceLog,
 };
 use rollcall_contracts::{Admission, LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, ScaleOut};
+use rollcall_session::QueueMemory;
 use std::sync::Arc;
 use tokio_util::task::TaskTracker;
 
 pub(crate) struct Resources {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) session_limits: Arc<SessionLimits>,
+    pub(crate) queue_memory: Arc<QueueMemory>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) store: Arc<dyn PresenceStore>,
     pub(crate) scale_out: Arc<ScaleOut>,

@@ -47,9 +47,9 @@ pub use fill_report::{Fill, FillReport, QueueFill};
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
 pub use parts::patterns::{FOLD_THRESHOLD, GROUP_PATTERNS_MAX};
 pub use query::{
-    Audience, ChangedAttachments, ClientBacklog, FillLevel, FillQuery, FillTarget, FilterSubscribers,
-    InboxQueryResponse, InboxReadRequest, InboxStats, Item, LogPosition, Member, MemberCapacity, Overflow, Page, Query,
-    Reader, Route, RouteChanges, SessionView, SharedBacklog, SubscriptionRouting,
+    Audience, ChangedAttachments, ClientBacklog, CongestedTopic, CongestionQuery, FillLevel, FillQuery, FillTarget,
+    FilterSubscribers, InboxQueryResponse, InboxReadRequest, InboxStats, Item, LogPosition, Member, MemberCapacity,
+    Overflow, Page, Query, Reader, Route, RouteChanges, SessionView, SharedBacklog, SubscriptionRouting,
 };
 pub use recipients::{MemberChoice, Recipients};
 pub use search::{

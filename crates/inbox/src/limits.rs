@@ -15,7 +15,7 @@ use crate::outcome::UNREPORTED_MAX;
 use crate::parts::delivery::{DELIVERY_BYTES, Delivery};
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
-use crate::query::{Audience, ClientBacklog, FillLevel, FillQuery, FillTarget};
+use crate::query::{Audience, ClientBacklog, CongestedTopic, CongestionQuery, FillLevel, FillQuery, FillTarget};
 use crate::state::InboxState;
 use crate::user_limits::{UserLimit, UserLimits};
 
@@ -104,6 +104,22 @@ impl InboxState {
             found
         };
         audience.clients.iter().find(is_slow_client).cloned().or_else(|| audience.topics.iter().find_map(of_topic))
+    }
+
+    pub(crate) fn congested_topics(&self, query: &CongestionQuery, now: ClusterTime) -> Vec<CongestedTopic> {
+        let check = |(topic, target): &(String, Option<ClientId>)| {
+            let mut congested = Vec::new();
+            let mut visit = |inbox: &Inbox, allowance| {
+                let pressure = self.pressure_unless_stalled(inbox, allowance, now, query.stalled_after_ms);
+                congested.extend((pressure > 0).then(|| (inbox.client_id.clone(), pressure)));
+            };
+            if let Some((_, inbox)) = target.as_ref().and_then(|id| self.inbox_of(id)) {
+                visit(inbox, Allowance::Normal);
+            }
+            self.for_each_subscriber(topic, visit);
+            CongestedTopic::of(topic, congested)
+        };
+        query.topics.iter().filter_map(check).collect()
     }
 
     pub(crate) fn client_backlogs(&self, audience: &Audience, now: ClusterTime) -> Vec<ClientBacklog> {

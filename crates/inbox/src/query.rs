@@ -177,6 +177,8 @@ pub enum Query {
     /// Like `HasResync`, but an initial load with this fingerprint counts before it is requested. Added in storage
     /// format 8.
     IsLoading(Arc<str>, Option<u64>),
+    /// Returns the topics that have a [`Query::SlowSubscriber`]. Added in storage format 8.
+    CongestedTopics(Box<CongestionQuery>),
 }
 
 /// The recipients of some messages: the subscribers of their topics, and the clients that they address directly.
@@ -186,6 +188,33 @@ pub struct Audience {
     pub clients: Vec<ClientId>,
     /// Leaves out the clients that have consumed nothing for this long.
     pub stalled_after_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CongestionQuery {
+    /// Each topic, with the client that it addresses directly.
+    pub topics: Vec<(String, Option<ClientId>)>,
+    /// Leaves out the clients that have consumed nothing for this long.
+    pub stalled_after_ms: u64,
+}
+
+/// A topic with a recipient that is connected and consuming, and whose queue is more than half full.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CongestedTopic {
+    pub topic: String,
+    /// The first such recipient by id.
+    pub client_id: ClientId,
+    /// The fill level of the fullest queue, from 0 (half full) to 1000 (full).
+    pub pressure: u32,
+}
+
+impl CongestedTopic {
+    /// Combines the congested recipients of a topic, given with their pressures.
+    #[must_use]
+    pub fn of(topic: &str, recipients: impl IntoIterator<Item = (ClientId, u32)>) -> Option<Self> {
+        let (client_id, pressure) = recipients.into_iter().reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
+        Some(CongestedTopic { topic: topic.to_owned(), client_id, pressure })
+    }
 }
 
 /// The QoS 1 and 2 messages in a client's queue.
@@ -304,6 +333,7 @@ pub enum InboxQueryResponse {
     /// The matches of one step, and the client id after which the next step starts.
     FoundSessions(Matches<PersistentSession>, Option<ClientId>),
     FoundSubscriptions(Matches<FoundSubscription>, Option<ClientId>),
+    CongestedTopics(Vec<CongestedTopic>),
 }
 
 /// The details of a session that are shown to operators.

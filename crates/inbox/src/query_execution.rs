@@ -85,6 +85,7 @@ impl InboxState {
             Query::HasMembers(key) => InboxQueryResponse::HasMembers(self.filters.has_members(key)),
             Query::Pressure(topic) => InboxQueryResponse::Pressure(self.pressure(topic, now)),
             Query::Backlogs(audience) => InboxQueryResponse::Backlogs(self.client_backlogs(audience, now)),
+            Query::CongestedTopics(query) => InboxQueryResponse::CongestedTopics(self.congested_topics(query, now)),
             Query::SlowSubscriber(audience) => InboxQueryResponse::SlowSubscriber(self.slow_subscriber(audience, now)),
             Query::FeedOffset(partition) => InboxQueryResponse::FeedOffset(self.feed_offset(*partition)),
             Query::Fill(query) => InboxQueryResponse::Fill(self.fill_level(query, now)),

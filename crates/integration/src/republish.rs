@@ -1,23 +1,23 @@
-//! The sink that publishes its records in this cluster, at the pace of a source.
+//! The sink that publishes its records in this cluster.
 
 use crate::{
-    Integration, SourceLimits,
-    feed_records::is_from_feed,
+    SourceLimits,
     leader::GroupLeader,
     overtaken_wills::PublishTimes,
-    source::{CLUSTER_UNAVAILABLE, QUOTA_TIMEOUT, Verdict, Waits, Window, host_for_sink, verdict},
+    republish_window::PublishWindow,
+    source::{CLUSTER_UNAVAILABLE, QUOTA_TIMEOUT, Verdict, verdict},
     unix_ms,
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use rollcall_broker::{AdmittedMessage, PublishProgress, Republisher};
-use rollcall_contracts::{InboxLog as _, PresenceStore as _};
+use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::RecordSequence;
 use rollcall_resources::integration::{
     BatchOutcome, CompiledSink, ConnectorError, RecordOutcome, Sink, SinkRecord, SinkTarget, VIA_PROPERTY,
 };
 use rollcall_session::PublishOutcome;
-use rollcall_types::{Message, Record};
+use rollcall_types::{ClientId, Message, Record};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -25,10 +25,8 @@ use std::{
 };
 use tokio::time::{Instant, timeout};
 
-/// After this time a batch starts no further window, so that the sink loop can store its progress.
-const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
-/// The same, while it only finds slow subscribers.
-const POSTPONING_TIME_MAX: Duration = Duration::from_secs(3);
+/// After this time a batch starts no further window, so that other topics get their turn.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(100);
 /// How long an admitted message waits for later ones, which may wait for quota.
 const ADMISSION_TIME_MAX: Duration = Duration::from_millis(100);
 /// How far one window can take the spools of later sinks beyond their limits.
@@ -39,8 +37,7 @@ struct RepublishSink {
     leader: GroupLeader,
     name: Arc<str>,
     skips_rules: bool,
-    window: Window,
-    waits: Waits,
+    window: PublishWindow,
     publish_times: PublishTimes,
     /// A stream, and the sequence number before which its records have left the spools.
     removed_before: (String, u64),
@@ -58,9 +55,8 @@ pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSin
         leader: leader.clone(),
         name: name.clone(),
         skips_rules: matches!(&settings.target, SinkTarget::Republish(own) if own.skip_rules),
-        window: Window::new(&limits, settings.published_filter().into_iter().collect()).with_short_waits(),
-        waits: Waits::new(),
-        publish_times: PublishTimes::default(),
+        window: PublishWindow::new(&limits),
+        publish_times: PublishTimes::new(unix_ms()),
         removed_before: (String::new(), 0),
     })
 }
@@ -71,26 +67,42 @@ struct Progress<'b> {
     outcome: BatchOutcome,
     /// By topic, the position of the first record that must be retried.
     failed: HashMap<&'b str, usize>,
+    /// Those of these positions that wait for a subscriber.
+    congested: HashMap<usize, ClientId>,
 }
 
 impl Progress<'_> {
+    /// Also true for the first record of a congested topic.
     fn follows_failure(&self, position: usize) -> bool {
         self.failed.get(self.batch[position].topic.as_str()).is_some_and(|first| *first < position)
+            || self.congested.contains_key(&position)
     }
 
-    /// Moves to the next record whose topic has not failed, and returns the messages of all such records.
-    fn advance(&mut self) -> Vec<Arc<Message>> {
-        let rest = self.outcome.records.len()..self.batch.len();
-        let ready: Vec<usize> = rest.filter(|position| !self.follows_failure(*position)).collect();
-        self.outcome.records.resize(ready.first().copied().unwrap_or(self.batch.len()), RecordOutcome::Unsettled);
-        ready.into_iter().map(|position| self.batch[position].record.message.clone()).collect()
+    /// Returns the positions of the records that may still be published.
+    fn remaining(&self) -> Vec<usize> {
+        (self.outcome.records.len()..self.batch.len()).filter(|position| !self.follows_failure(*position)).collect()
     }
 
-    /// Leaves the next record and the rest of its topic for a retry.
-    fn postpone_next(&mut self, reason: String) {
-        let (batch, position) = (self.batch, self.outcome.records.len());
+    /// Leaves a record and the rest of its topic in the spool.
+    fn postpone(&mut self, position: usize, subscriber: ClientId) {
+        let batch = self.batch;
         self.failed.insert(batch[position].topic.as_str(), position);
-        self.outcome.records.push(RecordOutcome::Unavailable(reason));
+        self.congested.insert(position, subscriber);
+    }
+
+    fn finish(mut self) -> BatchOutcome {
+        self.outcome.records.resize(self.batch.len(), RecordOutcome::Unsettled);
+        for (position, subscriber) in self.congested.drain() {
+            let reason = format!("waiting for the slow subscriber {:?}", subscriber.as_str());
+            self.outcome.records[position] = RecordOutcome::Congested(reason);
+        }
+        // The window would retry a record that fails after an unsettled one of its topic out of turn.
+        for position in 0..self.batch.len() {
+            if self.follows_failure(position) {
+                self.outcome.records[position] = RecordOutcome::Unsettled;
+            }
+        }
+        self.outcome
     }
 
     /// A record that has overtaken a failed one stays unsettled, so that its topic ends with the newest message.
@@ -132,21 +144,6 @@ fn prepare(one: &SinkRecord, limits: &SourceLimits) -> Result<Record, RecordOutc
     Ok(Record { message: Arc::new(limits.check(message).map_err(RecordOutcome::Rejected)?), ..one.record.clone() })
 }
 
-/// Returns true for a will or event that would replace newer retained state. Remembers all other retained records.
-async fn is_superseded(node: &Integration, times: &mut PublishTimes, record: &Record) -> bool {
-    let key = (record.client_id.as_str(), record.message.topic.as_str());
-    if !is_from_feed(node, record) {
-        times.record(key, record.id);
-        return false;
-    }
-    if !times.has_overtaken(key, record.id) {
-        return false;
-    }
-    // The times are from two clocks, so they alone must not suppress the last will of an offline client.
-    let status = node.replication.presence().status(record.client_id.clone()).await;
-    status.ok().is_none_or(|status| status.online)
-}
-
 impl RepublishSink {
     /// Returns `None` if an earlier attempt has committed the record's message.
     fn unpublished(&self, one: &SinkRecord) -> Option<RecordSequence> {
@@ -171,7 +168,7 @@ impl RepublishSink {
                     continue;
                 }
             };
-            if record.message.retain && is_superseded(node, &mut self.publish_times, &record).await {
+            if record.message.retain && self.publish_times.is_superseded(node, one).await {
                 progress.outcome.records[position] = RecordOutcome::Delivered;
                 continue;
             }
@@ -250,24 +247,23 @@ impl Sink for RepublishSink {
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
         let publisher = Republisher::new(&self.leader.node.broker.publisher, &self.name, self.skips_rules);
-        let Some((publisher, host)) = publisher.zip(host_for_sink(&self.leader, &self.name)) else {
+        let Some(publisher) = publisher else {
             return BatchOutcome::failed(ConnectorError::new(CLUSTER_UNAVAILABLE));
         };
-        let (started, mut progress) =
-            (Instant::now(), Progress { batch, outcome: BatchOutcome::default(), failed: HashMap::new() });
+        let (started, mut progress) = (
+            Instant::now(),
+            Progress { batch, outcome: BatchOutcome::default(), failed: HashMap::new(), congested: HashMap::new() },
+        );
         while progress.outcome.error.is_none() {
-            let messages = progress.advance();
-            if messages.is_empty() {
+            let remaining = progress.remaining();
+            if remaining.is_empty() {
                 break;
             }
-            self.window.wait_until_open(&*host, &messages, &mut self.waits).await;
-            if let Some(subscriber) = self.window.closed_by() {
-                progress.postpone_next(format!("waiting for the slow subscriber {:?}", subscriber.as_str()));
-                // One more window for the other topics, or each batch could end at a retried record.
-                if started.elapsed() < POSTPONING_TIME_MAX {
-                    continue;
-                }
-                break;
+            let messages: Vec<&Message> = remaining.iter().map(|position| &*batch[*position].record.message).collect();
+            let subscribers = &self.leader.node.broker.slow_subscribers;
+            for (index, subscriber) in self.window.open(&messages, |topics| subscribers.congested_topics(topics)).await
+            {
+                progress.postpone(remaining[index], subscriber);
             }
             self.leader.stop_if_deposed().await;
             let admitted = self.admit(&publisher, &mut progress).await;
@@ -276,12 +272,6 @@ impl Sink for RepublishSink {
                 break;
             }
         }
-        // The window would retry a record that fails after an unsettled one of its topic out of turn.
-        for position in 0..progress.outcome.records.len() {
-            if progress.follows_failure(position) {
-                progress.outcome.records[position] = RecordOutcome::Unsettled;
-            }
-        }
-        progress.outcome
+        progress.finish()
     }
 }

@@ -97,6 +97,9 @@ impl PeerServer {
             PeerRequest::ListBacklogs(audience) => {
                 encode(&PeerReply::Backlogs(self.slow_subscribers.local_backlogs(&audience)))
             }
+            PeerRequest::ListCongestedTopics(query) => {
+                encode(&PeerReply::CongestedTopics(self.slow_subscribers.local_congested_topics(&query)))
+            }
             PeerRequest::FindFullSubscriber(clients) => {
                 encode(&PeerReply::SlowSubscriber(self.slow_subscribers.find_local_full(&clients)))
             }

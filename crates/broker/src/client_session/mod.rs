@@ -295,6 +295,16 @@ impl ClientSession {
         })
     }
 
+    /// Returns the pressure of a congested queue. If it `may_extend` and is extended, only its byte limit counts.
+    pub(crate) fn pressure_on_sinks(&self, may_extend: bool) -> u32 {
+        let inner = self.inner.lock();
+        let Some(congestion) = &inner.congestion else { return 0 };
+        if may_extend && inner.extension > 0 && inner.held_back.is_none() {
+            return QueueUsage { messages: 0, ..inner.session.queue_usage(false) }.pressure(congestion.limits);
+        }
+        inner.pressure(congestion.limits, CongestionCheck::ExcludingQos0)
+    }
+
     pub(crate) fn has_dup_flag(&self, packet_id: std::num::NonZeroU16) -> bool {
         self.inner.lock().session.has_dup_flag(packet_id)
     }

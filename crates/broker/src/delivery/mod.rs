@@ -108,7 +108,7 @@ impl LocalDelivery {
             traces: resources.traces.clone(),
             recent_wills: Mutex::default(),
             republished: Mutex::default(),
-            memory: Arc::default(),
+            memory: resources.queue_memory.clone(),
             missed_events: Mutex::default(),
         })
     }

@@ -7,7 +7,7 @@ use rollcall_contracts::{
     ConnectionRecord, ConnectionTraffic, DelayedSubscriber, LoginSelector, PacketFilter, PolicyImpact, RefreshProgress,
     Refusal, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
 };
-use rollcall_inbox::{Audience, ClientBacklog, FoundSubscription, SubscriptionSearch};
+use rollcall_inbox::{Audience, ClientBacklog, CongestedTopic, CongestionQuery, FoundSubscription, SubscriptionSearch};
 use rollcall_presence::ReplacedClaim;
 use rollcall_resources::integration::NodeTrace;
 use rollcall_search::{Matches, Window};
@@ -174,6 +174,8 @@ pub(crate) enum PeerRequest {
     StandbyWills(PartitionId, Box<StandbyRequest>),
     /// Starts the refresh unless the node knows it, and returns its progress. Needs format 8.
     RefreshLogins(Box<RefreshRequest>),
+    /// Returns the topics for which a republish sink must wait. Read-only. Needs format 8.
+    ListCongestedTopics(CongestionQuery),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -259,6 +261,7 @@ pub(crate) enum PeerReply {
     Traffic(Option<ConnectionTraffic>),
     StandbyWills(StandbyReply),
     Refresh(RefreshProgress),
+    CongestedTopics(Vec<CongestedTopic>),
 }
 
 /// The recipients on one node that a waiting source delays.

@@ -15,10 +15,11 @@ use crate::{
 };
 use futures_util::future::{join, join_all};
 use rollcall_contracts::{InboxLog, LeaseGate};
-use rollcall_inbox::{Audience, ClientBacklog, InboxQueryResponse, Query};
+use rollcall_inbox::{Audience, ClientBacklog, CongestedTopic, CongestionQuery, InboxQueryResponse, Query};
+use rollcall_session::QueueMemory;
 use rollcall_types::{ClientId, InboxGroup, QueuePolicy};
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -34,8 +35,13 @@ const IDLE_MESSAGES_MAX: usize = 16;
 const IDLE_BYTES_MAX: usize = 32 << 10;
 /// Bounds each list of shared subscriptions in a reply.
 const LISTED_GROUPS_MAX: usize = 1024;
+/// Republish sinks extend queues only while less than this fraction of the queue memory is in use. Their messages can
+/// wait in a spool, unlike a burst of direct ones.
+const SINK_MEMORY_DIVISOR: usize = 4;
 
 pub struct SlowSubscribers {
+    memory: Arc<QueueMemory>,
+    sink_memory_bytes: usize,
     may_drop: bool,
     lease: Arc<dyn LeaseGate>,
     peer_client: PeerClient,
@@ -47,6 +53,8 @@ pub struct SlowSubscribers {
 impl SlowSubscribers {
     pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Self {
         SlowSubscribers {
+            memory: resources.queue_memory.clone(),
+            sink_memory_bytes: resources.config.queue_memory_bytes / SINK_MEMORY_DIVISOR,
             may_drop: resources.config.queue_policy != QueuePolicy::Reject,
             lease: resources.lease.clone(),
             peer_client: resources.peer_client.clone(),
@@ -84,6 +92,57 @@ impl SlowSubscribers {
         let addressed = audience.clients.iter().filter_map(|id| Some(self.registry.connection_of(id)?.session.clone()));
         let subscribed = audience.topics.iter().flat_map(|topic| self.subscriptions.possible_recipients(topic));
         addressed.chain(subscribed).find(is_slow).map(|session| session.client_id.clone())
+    }
+
+    /// Returns those of the topics that have such a recipient, unless its queue can still grow.
+    pub async fn congested_topics(&self, topics: Vec<String>) -> Vec<CongestedTopic> {
+        if topics.is_empty() {
+            return Vec::new();
+        }
+        let with_target = |topic: String| {
+            let target = target_client(&topic).and_then(|id| ClientId::new(id).ok());
+            (topic, target)
+        };
+        let query = CongestionQuery {
+            topics: topics.into_iter().map(with_target).collect(),
+            stalled_after_ms: STALLED_AFTER_MS,
+        };
+        let mut all = self.local_congested_topics(&query);
+        let stored = self.query_inboxes(Query::CongestedTopics(Box::new(query.clone())));
+        let (stored, remote) = join(stored, self.query_peers(PeerRequest::ListCongestedTopics(query))).await;
+        for response in stored {
+            if let InboxQueryResponse::CongestedTopics(found) = response {
+                all.extend(found);
+            }
+        }
+        for reply in remote {
+            if let PeerReply::CongestedTopics(found) = reply {
+                all.extend(found);
+            }
+        }
+        let mut by_topic = BTreeMap::<String, Vec<_>>::new();
+        for one in all {
+            by_topic.entry(one.topic).or_default().push((one.client_id, one.pressure));
+        }
+        by_topic.into_iter().filter_map(|(topic, recipients)| CongestedTopic::of(&topic, recipients)).collect()
+    }
+
+    pub(crate) fn local_congested_topics(&self, query: &CongestionQuery) -> Vec<CongestedTopic> {
+        let (now, stalled_after) = (self.lease.now(), Duration::from_millis(query.stalled_after_ms));
+        let has_memory = self.memory.used() < self.sink_memory_bytes;
+        let check = |(topic, target): &(String, Option<ClientId>)| {
+            let mut sessions = self.subscriptions.possible_recipients(topic);
+            sessions.extend(target.as_ref().and_then(|id| Some(self.registry.connection_of(id)?.session.clone())));
+            sessions.retain(|session| !session.has_inbox() && session.is_slow(stalled_after, now));
+            let congested = sessions.iter().filter_map(|session| {
+                // Point-to-point messages and those of shared subscriptions do not extend a queue.
+                let may_extend = has_memory && target.is_none() && self.subscriptions.share_keys_of(session).is_empty();
+                let pressure = session.pressure_on_sinks(may_extend);
+                (pressure > 0).then(|| (session.client_id.clone(), pressure))
+            });
+            CongestedTopic::of(topic, congested)
+        };
+        query.topics.iter().filter_map(check).collect()
     }
 
     /// Returns the backlogs of the congested recipients of these topics, and of the `watched` clients.

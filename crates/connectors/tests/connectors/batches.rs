@@ -66,7 +66,16 @@ pub(crate) fn record(topic: &str, key: &str, payload: impl Into<Vec<u8>>) -> Sin
         message: Arc::new(message),
     };
     let (topic, key) = (topic.to_owned(), key.to_owned());
-    SinkRecord { stream: "stream".into(), sequence: 0, via: "cluster/test".into(), topic, key, record, request: None }
+    SinkRecord {
+        stream: "stream".into(),
+        sequence: 0,
+        via: "cluster/test".into(),
+        topic,
+        key,
+        record,
+        request: None,
+        may_report_disconnect: true,
+    }
 }
 
 pub(crate) fn with_properties(mut record: SinkRecord, user: &[(&str, &str)]) -> SinkRecord {

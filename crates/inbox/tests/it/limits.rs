@@ -104,6 +104,24 @@ fn a_congested_subscriber_is_slow_until_it_stalls_or_disconnects() {
 }
 
 #[test]
+fn a_topic_is_congested_by_its_subscriber_or_by_the_client_that_it_addresses() {
+    let mut world = World::limited(1000, 2000, u64::MAX);
+    world.subscriber("car", "t");
+    world.publish_times(15, sized("t", 100));
+    let topics = vec![("t".into(), None), ("other".into(), None), ("direct".into(), Some(client("car")))];
+    let query = rollcall_inbox::CongestionQuery { topics, stalled_after_ms: 10_000 };
+    let expected = ["t", "direct"].map(|topic| rollcall_inbox::CongestedTopic {
+        topic: topic.into(),
+        client_id: client("car"),
+        pressure: 500,
+    });
+    assert_eq!(
+        world.answer(Query::CongestedTopics(Box::new(query))),
+        InboxQueryResponse::CongestedTopics(expected.into())
+    );
+}
+
+#[test]
 fn a_backlog_is_returned_if_it_is_congested_or_its_client_is_listed() {
     let backlogs = |world: &mut World, client_id: &str| {
         let (topics, clients) = (vec!["t".to_owned()], vec![client(client_id)]);

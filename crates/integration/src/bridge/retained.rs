@@ -136,6 +136,7 @@ impl Resender<'_> {
                 key,
                 record,
                 request: None,
+                may_report_disconnect: true,
             })
         };
         messages.into_iter().zip(0..).filter_map(render).collect()
@@ -155,7 +156,7 @@ impl Resender<'_> {
             batch.retain(|record| match outcomes.next().unwrap_or_default() {
                 RecordOutcome::Delivered | RecordOutcome::Expired => false,
                 RecordOutcome::Unsettled => true,
-                RecordOutcome::Unavailable(why) => {
+                RecordOutcome::Unavailable(why) | RecordOutcome::Congested(why) => {
                     reason = why;
                     true
                 }

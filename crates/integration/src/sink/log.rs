@@ -133,7 +133,10 @@ impl SinkLog for ReplicatedLog {
     async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
         let mut records = self.leader.read(spool, offset, bytes_max).await?;
         if let SpoolId::Sink(name) = &self.id {
-            placement::stop_if_changed(&self.leader.node, name, &self.settings, self.leader.group).await;
+            // An edited republish sink still cleans its retry spool, whose records precede the edit.
+            if !self.settings.is_republish() || spool.number == self.leader.spool(&self.id).number {
+                placement::stop_if_changed(&self.leader.node, name, &self.settings, self.leader.group).await;
+            }
             retried_records::check_again(&self.leader, name, spool, offset, &mut records).await?;
         }
         Ok(records)

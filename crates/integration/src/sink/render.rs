@@ -1,5 +1,6 @@
 //! Applies a sink's templates to stored records.
 
+use rollcall_contracts::{EventKind, is_event_topic};
 use rollcall_inbox::Spool;
 use rollcall_resources::integration::{CompiledSink, SinkRecord, decode_deliverable};
 use rollcall_types::{EncodedRecord, InboxGroup};
@@ -21,8 +22,19 @@ impl Renderer {
 
     pub(crate) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {
         let record = decode_deliverable(encoded)?;
+        let selected = record.message.topic.as_str();
+        let may_report_disconnect = selected == EventKind::Disconnected.topic() || !is_event_topic(selected);
         let request = self.settings.render_request(&record)?;
         let (topic, key, record) = self.settings.render(record)?;
-        Ok(SinkRecord { stream: self.stream.clone(), sequence, via: self.via.clone(), topic, key, record, request })
+        Ok(SinkRecord {
+            stream: self.stream.clone(),
+            sequence,
+            via: self.via.clone(),
+            topic,
+            key,
+            record,
+            request,
+            may_report_disconnect,
+        })
     }
 }

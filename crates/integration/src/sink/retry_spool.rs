@@ -57,6 +57,8 @@ pub(super) struct RetrySpool {
     is_trim_due: bool,
     compaction: Option<Compaction>,
     compact_at: Instant,
+    /// Set when the loop stops, which makes a compaction due at once.
+    pub(super) is_closing: bool,
 }
 
 impl RetrySpool {
@@ -70,6 +72,7 @@ impl RetrySpool {
             settled: 0,
             is_trim_due: false,
             compaction: None,
+            is_closing: false,
             compact_at: Instant::now(),
         }
     }
@@ -85,6 +88,10 @@ impl RetrySpool {
 
     pub(super) fn is_scanned(&self) -> bool {
         self.scanned == self.spool.tail
+    }
+
+    pub(super) fn has_settled(&self) -> bool {
+        self.settled > 0 && !self.is_empty()
     }
 
     pub(super) fn is_compacting(&self) -> bool {
@@ -227,6 +234,7 @@ impl RetrySpool {
     fn is_compaction_due(&self, window: &mut Window) -> bool {
         let (has_barrier, may_start) = (window.has_barrier(), Instant::now() >= self.compact_at);
         (window.is_at_barrier() && window.is_half_full())
+            || (self.is_closing && self.settled > 0)
             || ((has_barrier || self.settled > 0) && may_start && !window.is_catching_up())
     }
 

@@ -97,12 +97,6 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     tokio::join!(consume, retry);
 }
 
-/// Returns the host through which a republish sink finds slow subscribers and reports them.
-pub(crate) fn host_for_sink(leader: &GroupLeader, name: &Arc<str>) -> Option<Box<dyn SourceHost>> {
-    let identity = SourceIdentity::new(client_id_of(name)?, Account::new("", Role::Client), "".into());
-    Some(Box::new(LeaderHost { leader: leader.clone(), id: SpoolId::Sink(name.clone()), name: name.clone(), identity }))
-}
-
 struct LeaderHost {
     leader: GroupLeader,
     /// The spool that has the health of this loop.

@@ -8,7 +8,7 @@ mod waits;
 mod window;
 
 pub use host::{Dispatched, SourceHost};
-pub(crate) use host::{QUOTA_TIMEOUT, group_of, host_for_sink, run};
+pub(crate) use host::{QUOTA_TIMEOUT, group_of, run};
 
 use crate::{
     Clock,
@@ -26,8 +26,8 @@ use rollcall_types::{Message, RetainedVersion};
 use status::{REPORT_INTERVAL, Status, report_if_stalled};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-pub(crate) use waits::Waits;
-pub(crate) use window::Window;
+use waits::Waits;
+use window::Window;
 
 /// Replaces a connection that hangs. The connectors' own timeouts are shorter.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);

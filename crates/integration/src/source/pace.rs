@@ -171,20 +171,6 @@ impl Pace {
         congested
     }
 
-    pub(super) fn has_credit(&self, id: &ClientId) -> bool {
-        self.subscribers.get(id).is_some_and(|subscriber| !subscriber.credit.is_zero())
-    }
-
-    /// Exempts those without credit before the budget is spent. The caller has found a client that they delay.
-    pub(super) fn exempt(&mut self, congested: &Congested) {
-        self.found_at = Some(Instant::now());
-        for id in congested.keys() {
-            if let Some(subscriber) = self.subscribers.get_mut(id) {
-                subscriber.is_exempt |= subscriber.credit.is_zero();
-            }
-        }
-    }
-
     fn is_paced(&self, id: &ClientId) -> bool {
         self.subscribers.get(id).is_none_or(|subscriber| !subscriber.is_exempt || !subscriber.credit.is_zero())
     }

@@ -8,7 +8,7 @@ const EXCESS_MAX: Duration = Duration::from_secs(3);
 /// The report ends after this many consecutive windows without a wait.
 const RECOVERY_WINDOWS: u32 = 4;
 
-pub(crate) struct Waits {
+pub(super) struct Waits {
     /// The time spent waiting minus all other time, as of `last_ended`.
     excess: Duration,
     last_ended: Instant,
@@ -17,12 +17,12 @@ pub(crate) struct Waits {
 }
 
 impl Waits {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Waits { excess: Duration::ZERO, last_ended: Instant::now(), windows_since: 0, cause: None }
     }
 
     /// Records a wait that ends now.
-    pub(crate) fn record(&mut self, started: Instant, cause: String) {
+    pub(super) fn record(&mut self, started: Instant, cause: String) {
         let before = self.excess.saturating_sub(started.saturating_duration_since(self.last_ended));
         let is_reported = self.cause.is_some() && !before.is_zero();
         self.excess = (before + started.elapsed()).min(EXCESS_MAX);
@@ -30,11 +30,11 @@ impl Waits {
         (self.last_ended, self.windows_since) = (Instant::now(), 0);
     }
 
-    pub(crate) fn record_full_window(&mut self) {
+    pub(super) fn record_full_window(&mut self) {
         self.windows_since = self.windows_since.saturating_add(1);
     }
 
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(super) fn problem(&self) -> Option<String> {
         self.cause.clone().filter(|_| self.windows_since <= RECOVERY_WINDOWS && self.last_ended.elapsed() < self.excess)
     }
 }

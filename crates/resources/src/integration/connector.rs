@@ -57,6 +57,8 @@ pub struct SinkRecord {
     pub record: Record,
     /// Set for an HTTP sink with variables in its URL or headers.
     pub request: Option<super::RequestParts>,
+    /// False if the rule selected an alert, or an event other than a disconnect.
+    pub may_report_disconnect: bool,
 }
 
 impl SinkRecord {
@@ -122,6 +124,9 @@ pub enum RecordOutcome {
     Unavailable(String),
     /// Its Message Expiry Interval has passed. It is dropped and counted.
     Expired,
+    /// The receiver that the text names has no space yet. Records with the same text queue up behind each other, and are
+    /// offered again without a backoff. A sink whose requests continue in the background must not return it.
+    Congested(String),
 }
 
 impl RecordOutcome {

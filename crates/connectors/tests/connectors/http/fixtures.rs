@@ -58,6 +58,7 @@ pub(crate) fn record(sequence: u64, topic: &str, key: &str, payload: impl Into<V
         key: key.into(),
         record,
         request: None,
+        may_report_disconnect: true,
     }
 }
 

@@ -58,13 +58,24 @@ impl<L: SinkLog> Delivery<L> {
         if !is_retry && self.window.has_stragglers() {
             limit.bytes = limit.bytes.max(self.size.bytes_with_stragglers(now));
         }
+        let lanes_due = self.window.lanes.due();
+        let or_lanes = |due: Instant| Some(lanes_due.map_or(due, |other| other.min(due)));
+        let is_lane_batch = !is_retry && lanes_due.is_some_and(|due| due <= now) && !(self.was_lane_batch && has_ready);
         match read {
-            _ if is_retry || has_ready => self.send(spool, is_retry, limit).await,
+            _ if is_lane_batch || is_retry || has_ready => {
+                let batch = if is_lane_batch {
+                    self.window.take_from_lanes(limit, now)
+                } else {
+                    self.window.take_batch(is_retry, limit)
+                };
+                self.was_lane_batch = is_lane_batch;
+                self.send(spool, is_retry, batch).await;
+            }
             Err(error) => self.finish_attempt(Some(read_error(error))),
             Ok(true) => {}
-            Ok(false) if can_retry => return Some(self.retries.due),
-            Ok(false) if has_blocked => return Some(now + DEFER_INTERVAL),
-            Ok(false) if self.error.is_none() && now < self.check_at => return Some(self.check_at),
+            Ok(false) if can_retry => return or_lanes(self.retries.due),
+            Ok(false) if has_blocked => return or_lanes(now + DEFER_INTERVAL),
+            Ok(false) if self.error.is_none() && now < self.check_at => return or_lanes(self.check_at),
             Ok(false) => {
                 self.report_removed(spool);
                 let result = self.sender.check().await;
@@ -112,6 +123,9 @@ impl<L: SinkLog> Delivery<L> {
             && !self.window.has_full_batch(limit)
         {
             (COMPACTION_CAPACITY_FACTOR, limit.bytes.max(READ_BYTES_MIN))
+        } else if !self.window.lanes.is_empty() {
+            // The next proposal makes space.
+            return Ok(false);
         } else if self.window.search_position().is_none()
             && self.window.has_capacity(SEARCH_CAPACITY_FACTOR)
             && self.needs_other_keys(limit)
@@ -190,8 +204,7 @@ impl<L: SinkLog> Delivery<L> {
         self.sender.set_removed_before(&stream, spool.head.sequence.min(deferred));
     }
 
-    async fn send(&mut self, spool: &Spool, is_retry: bool, limit: BatchLimit) {
-        let mut batch = self.window.take_batch(is_retry, limit);
+    async fn send(&mut self, spool: &Spool, is_retry: bool, mut batch: Vec<SinkRecord>) {
         self.was_retry = is_retry;
         if !is_retry {
             self.was_catch_up = batch.iter().any(|record| record.sequence < spool.head.sequence);

@@ -72,7 +72,7 @@ impl<L: SinkLog> Delivery<L> {
 
     pub(super) fn next_removal(&mut self, spool: &Spool) -> Removal {
         let (now, read_ahead) = (Instant::now(), self.window.read_position().offset - spool.head.offset);
-        if self.window.has_discarded() {
+        if self.window.has_discarded() || !self.window.lanes.is_empty() {
             self.defer_at = self.defer_at.min(now + DEFER_INTERVAL);
         }
         let defer = if !self.has_waiting_keys() {
@@ -104,22 +104,34 @@ impl<L: SinkLog> Delivery<L> {
                 return;
             }
             self.window.advance(removal.to);
-            self.has_deferred = true;
+            // A batch for a congested receiver is less urgent than reading on.
+            self.has_deferred = self.window.lanes.is_empty() || !self.window.is_half_full();
             self.defer_at = if removal.is_full { now } else { now + DEFER_INTERVAL };
         }
         self.count(spool, &removal);
     }
 
-    /// Removes the settled records at the head, so that the next task does not send them again.
+    /// Removes all settled records, also behind waiting ones, so that the next task does not send them again. The caller
+    /// sets the timeout.
     pub(super) async fn commit_settled(&mut self) {
-        let spool = self.log.observe();
-        let is_current = self.number == Some(spool.number) && self.retry_spool.matches(&self.log.retry_spool());
-        if !is_current || !self.retry_spool.is_scanned() || self.window.follow(&spool) {
-            return;
-        }
-        let removal = self.window.removal(Defer::Nothing);
-        if removal.to != spool.head {
-            self.commit(&spool, removal).await;
+        loop {
+            let spool = self.log.observe();
+            let is_current = self.number == Some(spool.number) && self.retry_spool.matches(&self.log.retry_spool());
+            if !is_current || !self.retry_spool.is_scanned() || self.window.follow(&spool) {
+                return;
+            }
+            let may_defer = self.log.can_defer() && !self.retry_spool.is_compacting();
+            let removal = self.window.removal(if may_defer { Defer::AllOvertaken } else { Defer::Nothing });
+            if removal.to != spool.head {
+                self.commit(&spool, removal).await;
+                continue;
+            }
+            self.retry_spool.is_closing = true;
+            let Ok(has_maintained) = self.maintain_retry_spool(&spool).await else { return };
+            if !has_maintained && !self.retry_spool.has_settled() {
+                return;
+            }
+            tokio::task::yield_now().await;
         }
     }
 

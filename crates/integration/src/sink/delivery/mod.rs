@@ -72,6 +72,8 @@ struct Delivery<L> {
     journal: RetainedJournal,
     /// Batches with deferred records alternate with others, so that a key that catches up starves none.
     was_catch_up: bool,
+    /// So do the batches for congested receivers.
+    was_lane_batch: bool,
     /// Proposals that defer records alternate with batches too.
     has_deferred: bool,
     /// Set from the start of a compaction or scan until the records that it has kept in memory are deferred.
@@ -140,6 +142,7 @@ pub(crate) async fn deliver_until(
         window: Window::default(),
         retry_spool: RetrySpool::new(Spool::default()),
         was_catch_up: false,
+        was_lane_batch: false,
         has_deferred: false,
         has_extra_capacity: false,
         retried_keys: 0,
@@ -202,6 +205,7 @@ impl<L: SinkLog> Delivery<L> {
         let removal = self.next_removal(&spool);
         let can_advance = removal.to != spool.head;
         let failure = self.error.as_ref().or(self.window.blocking_reason()).cloned();
+        let failure = failure.or_else(|| self.window.lanes.lasting_reason());
         // Operators take the head for the record that has failed, so it advances before a failure is reported.
         let is_urgent = !removal.dead.is_empty()
             || !removal.deferred.is_empty()
@@ -245,7 +249,7 @@ impl<L: SinkLog> Delivery<L> {
     }
 
     fn has_waiting_keys(&self) -> bool {
-        self.window.has_blocked() || !self.retry_spool.is_empty()
+        self.window.has_blocked() || !self.window.lanes.is_empty() || !self.retry_spool.is_empty()
     }
 
     fn renderer(&self, spool: &Spool) -> Renderer {

@@ -71,13 +71,14 @@ impl<L: SinkLog> Delivery<L> {
         self.update_triage(kind, &records, error.is_some());
         let had_failing = self.window.failing_keys() > 0;
         self.window.observe_connection(self.log.delivered_elsewhere(), now);
+        let is_congested = records.iter().any(|outcome| matches!(outcome, RecordOutcome::Congested(_)));
         let has_settled = self.window.settle(&batch, records, Instant::now(), self.clock.unix_ms());
         self.window.start_stragglers(&stragglers, now);
         let pause =
             error.as_mut().and_then(|error| self.apply_retry_after(error, is_retry, &batch, &failed, delivered));
         if is_retry {
             let occupied = if is_concurrent { Duration::ZERO } else { elapsed };
-            self.schedule_retry(has_settled, failed.len(), occupied);
+            self.schedule_retry(has_settled || is_congested, failed.len(), occupied);
         } else if !had_failing {
             self.retries.reset();
             self.retries.postpone(None);

@@ -19,8 +19,9 @@ pub(super) struct Unscanned {
 
 impl Window {
     /// Drops the deferred records of blocked keys from memory, except for the first of each and those in flight.
+    /// Each lane keeps its share.
     pub(super) fn unload(&mut self) {
-        let (head, mut later) = (self.head.sequence, Vec::new());
+        let (head, mut later) = (self.head.sequence, self.take_excess_of_lanes());
         for (key, blocked) in &mut self.blocked {
             let from = blocked.waiting.iter().skip(1).copied().find(|at| *at > blocked.last_in_flight);
             if let Some(from) = from.filter(|from| *from < head) {
@@ -36,6 +37,7 @@ impl Window {
             }
         }
         self.deferred_bytes_low = self.deferred_bytes;
+        self.regroup_lanes();
     }
 
     /// Returns the keys in the retry spool, unless a record has none: other settings could give it any key.
@@ -76,16 +78,20 @@ impl Window {
         self.has_ready_deferred() || self.next_to_load().is_some()
     }
 
+    fn wants_load(&self, key: u64) -> bool {
+        !self.blocked.contains_key(&key) && !self.lanes.postpones_load(key)
+    }
+
     /// Returns the sequence number from which deferred records are needed now.
     pub(in crate::sink) fn next_to_load(&mut self) -> Option<u64> {
-        if !self.may_load
+        if !(self.may_load || self.lanes.needs_load())
             || self.has_background_scan()
             || self.has_ready_deferred()
             || self.deferred_bytes >= 2 * DEFERRED_BYTES_MAX
         {
             return None;
         }
-        let wanted = self.deferred.unloaded.iter().filter(|(key, _)| !self.blocked.contains_key(*key));
+        let wanted = self.deferred.unloaded.iter().filter(|(key, _)| self.wants_load(**key));
         let from = wanted.map(|(_, unloaded)| unloaded.from).min();
         self.may_load = from.is_some();
         from
@@ -100,7 +106,7 @@ impl Window {
         unix_ms: u64,
     ) -> usize {
         let key = self.key_of(&rendered);
-        if self.blocked.contains_key(&key) || self.is_discarded(sequence) {
+        if !self.wants_load(key) || self.is_discarded(sequence) {
             return 0;
         }
         let Some(unloaded) = self.deferred.unloaded.get_mut(&key).filter(|one| one.from <= sequence) else { return 0 };
@@ -121,15 +127,17 @@ impl Window {
     pub(in crate::sink) fn loaded_before(&mut self, end: u64) {
         self.deferred.unloaded.retain(|key, unloaded| {
             let blocked = self.blocked.get_mut(key);
-            if blocked.is_none() {
+            if blocked.is_none() && !self.lanes.postpones_load(*key) {
                 unloaded.from = unloaded.from.max(end);
             }
             let has_more = unloaded.from <= unloaded.last;
             if !has_more {
-                blocked.map_or(&mut self.ready, |blocked| &mut blocked.waiting).extend(&unloaded.waiting);
+                let queue = blocked.map(|blocked| &mut blocked.waiting).or_else(|| self.lanes.queue_of(*key));
+                queue.unwrap_or(&mut self.ready).extend(&unloaded.waiting);
             }
             has_more
         });
+        self.regroup_lanes();
     }
 
     /// Returns the number of deferred records that were settled since the last call.

@@ -10,6 +10,7 @@
 mod batches;
 mod deferred;
 mod eviction;
+mod lanes;
 mod outcomes;
 mod removal;
 mod retained;
@@ -90,11 +91,12 @@ pub(super) struct BatchLimit {
 pub(super) struct Window {
     head: SpoolPosition,
     read_position: SpoolPosition,
-    /// By sequence number. Each is in `ready`, or waits in `blocked`, `deferred` or `unscanned`. They are boxed,
+    /// By sequence number. Each is in `ready`, or waits in `blocked`, `lanes`, `deferred` or `unscanned`. They are boxed,
     /// because each removal shifts its neighbours.
     pending: BTreeMap<u64, Box<Pending>>,
     ready: BTreeSet<u64>,
     blocked: HashMap<u64, BlockedKey>,
+    pub(super) lanes: lanes::Lanes,
     /// The blocked keys that have not failed: their first attempt is still in flight.
     straggling: HashSet<u64>,
     /// The blocked keys that are not in flight, in the order of their next retry.
@@ -164,6 +166,9 @@ impl Window {
             self.remove(*sequence);
         }
         self.advance(spool.head);
+        if !skipped.is_empty() {
+            self.regroup_lanes();
+        }
         !skipped.is_empty()
     }
 
@@ -224,6 +229,9 @@ impl Window {
 
     /// Returns why a deferred record or the first other pending record has failed.
     pub(super) fn blocking_reason(&self) -> Option<&String> {
+        if self.blocked.is_empty() {
+            return None;
+        }
         let first = self.pending.range(self.head.sequence..).take(1);
         let candidates = self.pending.range(..self.head.sequence).chain(first);
         let mut failing = candidates.filter(|(_, one)| !self.straggling.contains(&one.key));
@@ -272,7 +280,10 @@ impl Window {
         }
         match self.deferred.unloaded.get_mut(&key).filter(|unloaded| unloaded.from <= sequence) {
             Some(unloaded) => &mut unloaded.waiting,
-            None => self.blocked.get_mut(&key).map_or(&mut self.ready, |blocked| &mut blocked.waiting),
+            None => match self.blocked.get_mut(&key) {
+                Some(blocked) => &mut blocked.waiting,
+                None => self.lanes.queue_of(key).unwrap_or(&mut self.ready),
+            },
         }
     }
 

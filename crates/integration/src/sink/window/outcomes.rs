@@ -27,14 +27,27 @@ impl Window {
     ) -> bool {
         outcomes.resize(batch.len(), RecordOutcome::Unsettled);
         let (before, has_delivered) = (self.pending.len(), outcomes.contains(&RecordOutcome::Delivered));
-        let blocked_before = self.blocked.len();
+        let (blocked_before, mut is_congested) = (self.blocked.len(), false);
         for (&SinkRecord { sequence, .. }, outcome) in batch.iter().zip(outcomes) {
             let Some(key) = self.pending.get(&sequence).map(|pending| pending.key) else { continue };
             let is_retry = self.is_first_blocked(key, sequence);
             if is_retry && outcome.is_settled() {
                 self.unblock(key);
             }
+            if outcome.is_settled() {
+                self.lanes.note_progress(key, now);
+            }
             match outcome {
+                RecordOutcome::Congested(reason) => {
+                    if is_retry {
+                        self.unblock(key);
+                    }
+                    if !self.blocked.contains_key(&key) {
+                        self.join_lane(key, &reason, now);
+                    }
+                    self.enqueue(key, sequence);
+                    is_congested = true;
+                }
                 RecordOutcome::Delivered => {
                     self.policy.delivered(key);
                     if let Some(triage) = &mut self.triage {
@@ -62,9 +75,10 @@ impl Window {
                 }
             }
         }
-        if self.blocked.len() > blocked_before {
+        if self.blocked.len() > blocked_before || is_congested {
             self.hold_back();
         }
+        self.regroup_lanes_if_needed();
         self.policy.finish_batch(has_delivered, now);
         self.pending.len() < before
     }
@@ -106,12 +120,13 @@ impl Window {
         true
     }
 
-    /// Moves the records of blocked keys out of `ready`.
+    /// Moves the records of blocked and congested keys out of `ready`.
     fn hold_back(&mut self) {
         self.ready.retain(|sequence| {
-            let blocked = self.pending.get(sequence).and_then(|pending| self.blocked.get_mut(&pending.key));
-            let Some(blocked) = blocked else { return true };
-            blocked.waiting.insert(*sequence);
+            let Some(key) = self.pending.get(sequence).map(|pending| pending.key) else { return true };
+            let blocked = self.blocked.get_mut(&key).map(|blocked| &mut blocked.waiting);
+            let Some(queue) = blocked.or_else(|| self.lanes.queue_of(key)) else { return true };
+            queue.insert(*sequence);
             false
         });
     }
@@ -137,6 +152,7 @@ impl Window {
     }
 
     fn block(&mut self, key: u64, sequence: u64, reason: String) {
+        self.lanes.leave(key);
         let blocked = self.blocked.entry(key).or_default();
         if blocked.waiting.first().is_none_or(|first| *first == sequence) {
             blocked.reason = reason;

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 /// The size of the dead letters and deferred records in one proposal, unless it has only one.
 pub(in crate::sink) const MOVED_BYTES_MAX: usize = 256 << 10;
+/// What a proposal may add to that while receivers are congested, because deferring must keep up with a burst.
+const CONGESTED_EXTRA_BYTES: usize = 512 << 10;
 
 /// What one proposal removes from the head of a spool.
 #[derive(Default)]
@@ -21,6 +23,7 @@ pub(in crate::sink) struct Removal {
     pub(in crate::sink) discarded: Vec<u64>,
     pub(in crate::sink) is_full: bool,
     bytes: usize,
+    extra_bytes: usize,
 }
 
 impl Removal {
@@ -30,7 +33,7 @@ impl Removal {
 
     /// Returns false if the record must wait for the next proposal.
     pub(in crate::sink) fn reserve(&mut self, record: &EncodedRecord) -> bool {
-        self.is_full = self.bytes > 0 && self.bytes + record.0.len() > MOVED_BYTES_MAX;
+        self.is_full = self.bytes > 0 && self.bytes + record.0.len() > MOVED_BYTES_MAX + self.extra_bytes;
         self.bytes += record.0.len();
         !self.is_full
     }
@@ -42,7 +45,10 @@ pub(in crate::sink) enum Defer {
     Nothing,
     /// Those before a delivered record. An outage has none.
     Overtaken,
-    /// Also later ones, if they keep the window from reaching another key.
+    /// The same, even if they are ready to be sent.
+    AllOvertaken,
+    /// Also later ones, if they keep the window from reaching another key. Behind a congested receiver, one may
+    /// arrive at any time.
     FailingKeys,
 }
 
@@ -64,6 +70,7 @@ impl Window {
     /// Returns how far one proposal can advance the head.
     pub(in crate::sink) fn removal(&self, defer: Defer) -> Removal {
         let mut removal = Removal::up_to(self.deferred.barrier(self.head).unwrap_or(self.read_position));
+        removal.extra_bytes = if self.lanes.is_empty() { 0 } else { CONGESTED_EXTRA_BYTES };
         let range = self.head.sequence..removal.to.sequence;
         let (mut pending, mut dead) = (self.pending.range(range.clone()).peekable(), self.dead.range(range).peekable());
         removal.to = loop {
@@ -92,14 +99,14 @@ impl Window {
         let has_room = self.deferred_bytes < DEFERRED_BYTES_MAX || self.deferred.contains(key);
         if defer == Defer::Nothing
             || !has_room
-            || self.ready.contains(&sequence)
+            || (defer != Defer::AllOvertaken && self.ready.contains(&sequence))
             || one.stored.0.len() > DEAD_RECORD_BYTES_MAX
         {
             return false;
         }
         let is_overtaken = self.newest_delivered.is_some_and(|newest| sequence < newest);
         if defer == Defer::FailingKeys {
-            is_overtaken || self.search_position().is_none()
+            is_overtaken || !self.lanes.is_empty() || self.search_position().is_none()
         } else {
             is_overtaken && !self.straggling.contains(&key)
         }

@@ -105,6 +105,7 @@ mod tests {
             key: key.into(),
             record,
             request: None,
+            may_report_disconnect: true,
         }
     }
 

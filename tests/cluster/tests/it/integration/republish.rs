@@ -209,6 +209,21 @@ fn a_cycle_through_a_bridge_ends(cluster: &Cluster) {
     await_counts(cluster, "bridge", 1, 0);
 }
 
+fn a_late_disconnect_replaces_no_state_from_before_the_sink_started(cluster: &Cluster) {
+    let sink = |enabled: bool| to("presence", json!({"value": "off", "retain": true, "enabled": enabled}));
+    connect(cluster, "presence", "SELECT * FROM '$events/client_disconnected' WHERE clientid = 'flaky'", &sink(false));
+    Client::clean(cluster, 0, "flaky").disconnect();
+    await_sink(cluster, "presence", WITHIN, |status| status["pending"] == 1);
+    let mut device = Client::clean(cluster, 0, "flaky");
+    device.publish(Publish { retain: true, ..Publish::new("presence", "on").at(1, 1) });
+    put_everywhere(cluster, "sinks/presence", &sink(true));
+    await_counts(cluster, "presence", 1, 0);
+    let mut subscriber = subscribe(cluster, "dashboard", "presence");
+    assert_eq!(payloads(&mut subscriber, 1), ["on"]);
+    device.disconnect();
+    assert_eq!(payloads(&mut subscriber, 1)[0], "off");
+}
+
 fn an_imported_emqx_rule_republishes(cluster: &Cluster) {
     let action = json!({"function": "republish", "args": {"topic": "new/${clientid}/${payload.end}"}});
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -237,6 +252,7 @@ fn rules_republish_in_order_and_cycles_end() {
     a_cycle_with_foreach_has_a_limited_fan_out(&cluster);
     a_cycle_through_a_bridge_ends(&cluster);
     an_imported_emqx_rule_republishes(&cluster);
+    a_late_disconnect_replaces_no_state_from_before_the_sink_started(&cluster);
 }
 
 #[test]
@@ -260,4 +276,32 @@ fn a_slow_subscriber_delays_only_its_topic_and_loses_nothing_under_reject() {
     while received.len() < 50 {
         received.extend(payloads(&mut slow, 1));
     }
+}
+
+#[test]
+fn a_backlog_is_passed_by_other_topics_and_survives_an_idle_subscriber_and_an_edit() {
+    const BACKLOG: usize = 600;
+    let variables = &[("ROLLCALL_LIMITS__CLIENT_QUEUE_MESSAGES", "64"), ("ROLLCALL_LIMITS__CLIENT_INFLIGHT", "8")];
+    let cluster = start(Options { variables, ..Options::beside_others() });
+    await_format_8(&cluster);
+    let sink = |version: &str| {
+        to("out/${payload.topic}", json!({"value": "${payload.n}", "user_properties": {"version": version}}))
+    };
+    connect(&cluster, "out", "FOREACH payload.list DO item AS n, topic FROM 'in/+'", &sink("1"));
+    let (mut slow, mut other) =
+        (Reader::new(&cluster, "slow", "out/in/busy"), Reader::new(&cluster, "other", "out/in/other"));
+    let _idle = Client::clean(&cluster, 1, "idle").subscribed("out/#", 0, &[]);
+    publish(&cluster, "burst", "in/busy", &json!({"list": Vec::from_iter(0..BACKLOG)}));
+    let mut received = Vec::new();
+    for n in 0..3 {
+        if n == 1 {
+            put_everywhere(&cluster, "sinks/out", &sink("2"));
+        }
+        publish(&cluster, "single", "in/other", &json!({"list": [n]}));
+        assert_eq!(other.take(1), [n.to_string()]);
+        received.extend(slow.take(1));
+    }
+    received.extend(slow.take(BACKLOG - received.len()));
+    assert_eq!(received, Vec::from_iter((0..BACKLOG).map(|n| n.to_string())));
+    await_counts(&cluster, "out", BACKLOG + 3, 0);
 }

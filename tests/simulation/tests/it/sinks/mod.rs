@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in a harness, a failure is the failure of the test")]
 
+mod congestion;
 mod counters;
 mod failing_keys;
 mod group;
