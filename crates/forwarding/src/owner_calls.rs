@@ -72,8 +72,8 @@ impl OwnerLinks for MeshOwnerLinks {
             .ok_or_else(|| CallError::Unreachable(format!("no member is named {}", node.0)))?;
         let to_client =
             PointToPointRequest { client_id: client_id.as_str().to_owned(), epoch, message: Message::clone(&message) };
-        // A QoS 0 message is never retried, so it needs no number for deduplication.
-        let number = id.or_else(|| (message.qos > QoS::AtMostOnce).then(rand::random));
+        // A QoS 0 message is never retried, so it needs no number for deduplication. Only ids have the highest bit.
+        let number = id.or_else(|| (message.qos > QoS::AtMostOnce).then(|| rand::random::<u64>() >> 1));
         let asked_max = if number.is_some() { SEND_ATTEMPTS_MAX } else { 1 };
         let request = payload::encode_with_tail(&to_client, number.as_ref());
         let request = Bytes::from(request.map_err(|e| CallError::Refused(e.to_string()))?);

@@ -26,6 +26,7 @@ mod metrics;
 mod overtaken_wills;
 mod placement;
 mod republish;
+mod republish_attempts;
 mod republish_window;
 mod resync;
 mod retried_records;

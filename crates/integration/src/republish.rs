@@ -4,6 +4,7 @@ use crate::{
     SourceLimits,
     leader::GroupLeader,
     overtaken_wills::PublishTimes,
+    republish_attempts::Attempts,
     republish_window::PublishWindow,
     source::{CLUSTER_UNAVAILABLE, QUOTA_TIMEOUT, Verdict, verdict},
     unix_ms,
@@ -12,7 +13,6 @@ use async_trait::async_trait;
 use futures_util::future::join_all;
 use rollcall_broker::{AdmittedMessage, PublishProgress, Republisher};
 use rollcall_contracts::InboxLog as _;
-use rollcall_inbox::RecordSequence;
 use rollcall_resources::integration::{
     BatchOutcome, CompiledSink, ConnectorError, RecordOutcome, Sink, SinkRecord, SinkTarget, VIA_PROPERTY,
 };
@@ -39,8 +39,7 @@ struct RepublishSink {
     skips_rules: bool,
     window: PublishWindow,
     publish_times: PublishTimes,
-    /// A stream, and the sequence number before which its records have left the spools.
-    removed_before: (String, u64),
+    attempts: Attempts,
 }
 
 pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSink) -> Box<dyn Sink> {
@@ -57,7 +56,7 @@ pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSin
         skips_rules: matches!(&settings.target, SinkTarget::Republish(own) if own.skip_rules),
         window: PublishWindow::new(&limits),
         publish_times: PublishTimes::new(unix_ms()),
-        removed_before: (String::new(), 0),
+        attempts: Attempts::default(),
     })
 }
 
@@ -145,17 +144,10 @@ fn prepare(one: &SinkRecord, limits: &SourceLimits) -> Result<Record, RecordOutc
 }
 
 impl RepublishSink {
-    /// Returns `None` if an earlier attempt has committed the record's message.
-    fn unpublished(&self, one: &SinkRecord) -> Option<RecordSequence> {
-        let removed_before = if self.removed_before.0 == *one.stream { self.removed_before.1 } else { 0 };
-        let sequence = RecordSequence { stream: one.stream.clone(), number: one.sequence, removed_before };
-        (!self.leader.has_republished(&sequence)).then_some(sequence)
-    }
-
     /// Admits the next records of the batch, at least one and at most a window.
     async fn admit(&mut self, publisher: &Republisher, progress: &mut Progress<'_>) -> Vec<(usize, AdmittedMessage)> {
         let (node, batch, started) = (&self.leader.node, progress.batch, Instant::now());
-        let (mut admitted, mut spool_bytes, mut point_to_point) = (Vec::new(), 0, 0);
+        let (mut admitted, mut spool_bytes) = (Vec::new(), 0);
         for (position, one) in batch.iter().enumerate().skip(progress.outcome.records.len()) {
             progress.outcome.records.push(RecordOutcome::Unsettled);
             if progress.follows_failure(position) {
@@ -172,25 +164,24 @@ impl RepublishSink {
                 progress.outcome.records[position] = RecordOutcome::Delivered;
                 continue;
             }
+            let sequence = self.attempts.sequence(&one.stream, one.sequence);
+            let Some(mode) = self.attempts.mode(&record.message, self.leader.has_republished(&sequence)) else {
+                progress.outcome.records[position] = RecordOutcome::Delivered;
+                continue;
+            };
             if timeout(QUOTA_TIMEOUT, node.broker.publisher.wait_for_source_quota()).await.is_err() {
                 progress.settle(position, PublishOutcome::OverQuota { retry_after_ms: 1 });
                 break;
             }
-            let sequence = self.unpublished(one);
-            match publisher.admit(record, sequence).await {
+            match publisher.admit(record, sequence, mode).await {
                 Ok(message) => {
                     self.window.add(&one.record.message);
                     spool_bytes += message.spool_bytes();
-                    point_to_point += usize::from(message.is_point_to_point());
                     admitted.push((position, message));
                 }
                 Err(outcome) => progress.settle(position, outcome),
             }
-            if !self.window.is_open()
-                || point_to_point >= Republisher::POINT_TO_POINT_MAX
-                || spool_bytes >= UNCOUNTED_BYTES_MAX
-                || started.elapsed() >= ADMISSION_TIME_MAX
-            {
+            if !self.window.is_open() || spool_bytes >= UNCOUNTED_BYTES_MAX || started.elapsed() >= ADMISSION_TIME_MAX {
                 break;
             }
         }
@@ -242,7 +233,7 @@ impl Sink for RepublishSink {
     }
 
     fn set_removed_before(&mut self, stream: &str, sequence: u64) {
-        self.removed_before = (stream.to_owned(), sequence);
+        self.attempts.set_removed_before(stream, sequence);
     }
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
@@ -250,6 +241,7 @@ impl Sink for RepublishSink {
         let Some(publisher) = publisher else {
             return BatchOutcome::failed(ConnectorError::new(CLUSTER_UNAVAILABLE));
         };
+        self.attempts.record_batch(batch.iter().map(|one| one.record.message.qos));
         let (started, mut progress) = (
             Instant::now(),
             Progress { batch, outcome: BatchOutcome::default(), failed: HashMap::new(), congested: HashMap::new() },

@@ -133,11 +133,15 @@ pub(crate) struct Backpressure {
     congestions: Vec<Arc<Congestion>>,
     pressure: u32,
     is_for_events: bool,
-    /// A queue was full, and the queue policy is `reject`.
-    pub(crate) is_rejected: bool,
+    /// The numbers of the sessions whose queue was full, if the queue policy is `reject`.
+    pub(crate) rejected_by: Vec<u64>,
 }
 
 impl Backpressure {
+    pub(crate) fn is_rejected(&self) -> bool {
+        !self.rejected_by.is_empty()
+    }
+
     /// Creates the backpressure state for delivering an event. Unlike for a publish, it also waits for QoS 0
     /// subscribers and tolerates longer stalls, because the wait delays no publishing client.
     pub(crate) fn for_events() -> Self {

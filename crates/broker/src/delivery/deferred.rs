@@ -76,8 +76,9 @@ impl LocalDelivery {
         for MatchedSession { session, qos, .. } in matches {
             self.count_overflow(&session, 1);
             self.traces.record(message.properties.trace_id(), &session.client_id, TraceEvent::QueueFull);
-            slow.is_rejected |=
-                qos.min(message.qos) > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject;
+            if qos.min(message.qos) > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject {
+                slow.rejected_by.push(session.number);
+            }
         }
     }
 

@@ -50,7 +50,7 @@ impl DeliveryTarget for LocalDelivery {
             self.metrics.acknowledgements_delayed.increment(1);
         }
         let unmatched = part.is_tentative && !matched;
-        LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected, unmatched }
+        LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected(), unmatched }
     }
 }
 

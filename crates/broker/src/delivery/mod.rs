@@ -21,7 +21,7 @@ use crate::{
     delivery::{
         publisher_queues::PublisherQueues,
         recent_wills::{RecentWills, Recipient},
-        republished::{RecentDeliveries, is_republished},
+        republished::{Receiver, RecentDeliveries, is_republished},
     },
     inboxes::Inboxes,
     metrics::{DropReason, Metrics},
@@ -83,7 +83,7 @@ pub struct LocalDelivery {
     inboxes: Arc<Inboxes>,
     traces: Arc<TraceLog>,
     recent_wills: Mutex<RecentWills>,
-    republished: Mutex<RecentDeliveries>,
+    pub(crate) republished: Mutex<RecentDeliveries>,
     /// The memory of messages queued for offline or slow clients.
     pub(crate) memory: Arc<QueueMemory>,
     /// The session numbers of subscribers that missed events and have not been notified yet.
@@ -198,18 +198,26 @@ impl LocalDelivery {
     ) -> DeliverySummary {
         // The lock is held until the message is queued, because two leaders may send it concurrently.
         let mut recent = self.republished.lock();
-        let is_new = |one: &MatchedSession| !recent.contains(part.id, one.group.as_deref());
+        let is_new_here = !recent.contains(part.id, Receiver::Node);
+        let is_new = |one: &MatchedSession| match &one.group {
+            Some(shared) => !recent.contains(part.id, Receiver::Shared(shared)),
+            None => is_new_here && !recent.contains(part.id, Receiver::Session(one.session.number)),
+        };
         matches.sessions.retain(|one| is_new(one));
         matches.undecided.retain(|(one, _)| is_new(one));
         let all = matches.sessions.iter().chain(matches.undecided.iter().map(|(one, _)| one));
         let direct = all.filter(|one| !one.session.reads_from_inbox(one.qos));
-        let offered: BTreeSet<_> = direct.map(|one| one.group.clone()).collect();
+        let offered: Vec<_> = direct.map(|one| (one.group.clone(), one.session.number)).collect();
         let mut summary = self.deliver_all(message, matches, part, slow);
-        summary.unserved.retain(|shared| !recent.contains(part.id, Some(shared)));
-        for shared in offered {
-            if shared.as_ref().map_or(!slow.is_rejected, |shared| !summary.unserved.contains(shared)) {
-                recent.insert(part.id, shared.as_deref());
-            }
+        summary.unserved.retain(|shared| !recent.contains(part.id, Receiver::Shared(shared)));
+        for (shared, session) in &offered {
+            let receiver = match shared {
+                Some(shared) if !summary.unserved.contains(shared) => Receiver::Shared(shared),
+                None if !slow.is_rejected() => Receiver::Node,
+                None if !slow.rejected_by.contains(session) => Receiver::Session(*session),
+                _ => continue,
+            };
+            recent.insert(part.id, receiver);
         }
         summary
     }
@@ -361,7 +369,9 @@ impl LocalDelivery {
             self.metrics.record_dropped(DropReason::QueueFull);
         } else {
             self.count_overflow(session, 1);
-            slow.is_rejected |= qos > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject;
+            if qos > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject {
+                slow.rejected_by.push(session.number);
+            }
         }
         false
     }

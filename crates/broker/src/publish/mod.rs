@@ -324,7 +324,7 @@ impl Publisher {
         }
         let mut slow = Backpressure::default();
         let guard = from.connection().and_then(|connection| connection.will_guard());
-        let id = from.republished_id(message.qos);
+        let id = from.republished_id();
         let sent = match target_client(&message.topic) {
             None => None,
             Some(client) => match self.point_to_point.send_to_client(client, message, id, guard, &mut slow).await {

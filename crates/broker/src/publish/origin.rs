@@ -1,15 +1,15 @@
 //! The information about a publisher that the publish path needs after authorization.
 
 use crate::{
-    client_session::backpressure::source_hash, connection::Connection, delivery::republished::message_id,
-    export::PlannedExports, inboxes::pending_writes::PendingWrite,
+    client_session::backpressure::source_hash, connection::Connection, export::PlannedExports,
+    inboxes::pending_writes::PendingWrite,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::Account;
 use rollcall_inbox::{Recipients, RecordSequence};
 use rollcall_routing::hash_of_client;
 use rollcall_session::Receipt;
-use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageId, QoS, RetainedVersion};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageId, RetainedVersion};
 use std::{net::IpAddr, num::NonZeroU16, sync::Arc};
 
 /// The publisher of a message, with or without an MQTT connection.
@@ -47,9 +47,8 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Returns the deduplication id of a republished QoS 2 message.
-    fn republished_id(&self, qos: QoS) -> Option<u64> {
-        self.republished().filter(|_| qos == QoS::ExactlyOnce).map(|one| message_id(&one.record))
+    fn republished_id(&self) -> Option<u64> {
+        self.republished()?.id
     }
 
     /// Returns the hash of the client id, for shared subscriptions that choose a member by publisher.
@@ -133,7 +132,9 @@ pub(crate) struct SourceOrigin {
 /// One attempt to republish a record.
 pub(crate) struct Republished {
     pub(crate) record: RecordSequence,
-    /// Routing leaves a QoS 2 message for inboxes here, because its sink commits it after all other deliveries.
+    /// The deduplication id of every copy, if the message is delivered exactly once.
+    pub(crate) id: Option<u64>,
+    /// Routing leaves such a message for inboxes here, because its sink commits it after all other deliveries.
     pub(crate) inbox_write: Mutex<Option<InboxWrite>>,
 }
 

@@ -5,7 +5,10 @@
 use crate::{
     client_session::backpressure::Backpressure,
     connection::{Connection, registry::Registry},
-    delivery::LocalDelivery,
+    delivery::{
+        LocalDelivery,
+        republished::{Receiver, is_republished_id},
+    },
     metrics::{DropReason, Metrics},
     resources::Resources,
 };
@@ -16,7 +19,7 @@ use std::sync::Arc;
 
 /// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
 /// message after a lost response.
-pub(super) const DEDUPLICATION_WINDOW: usize = 64;
+const DEDUPLICATION_WINDOW: usize = 64;
 
 /// Sends a message to one client, on any node.
 pub struct PointToPoint {
@@ -114,6 +117,9 @@ impl PointToPoint {
     ) -> bool {
         let mut take = || self.queue_to(connection, message, slow);
         let Some(number) = number else { return take() };
+        if is_republished_id(number) {
+            return self.delivery.republished.lock().deliver_once(number, Receiver::Connection(connection.epoch), take);
+        }
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
         let mut taken = connection.recent_message_ids.lock();
         let taken = taken.get_or_insert_default();

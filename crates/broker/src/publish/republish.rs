@@ -1,18 +1,17 @@
 //! The entry point for republish sinks. Many messages take each of its steps together, so that they share commits.
 //!
-//! A QoS 2 message first goes to the spools and to the sessions without an inbox, which ignore a second copy. It is then
-//! committed in its sink's group with its sequence number, and the other groups copy it from there.
+//! In the mode `ExactlyOnce`, a message first goes to the spools and to the sessions without an inbox,
+//! which ignore a second copy. It is then committed in its sink's group with its sequence number, and the other
+//! groups copy it from there.
 
 use crate::{
     delivery::{outcome::PublishProgress, republished::message_id},
     export::{IfFull, PlannedExports, chains::Hop},
-    permissions::target_client,
     publish::{
         Publisher,
         export::INLINE_RULE_BYTES_MAX,
         inbox_writer::take_recipients,
         origin::{InboxWrite, Republished, SourceOrigin},
-        point_to_point::DEDUPLICATION_WINDOW,
     },
 };
 use futures_util::future::{BoxFuture, FutureExt as _, OptionFuture, ready};
@@ -34,16 +33,25 @@ pub struct Republisher {
     skips_rules: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RepublishMode {
+    AtLeastOnce,
+    /// Needs QoS 1 or 2.
+    ExactlyOnce,
+    /// For a committed message whose retained copy a repeated earlier one may have replaced.
+    RetainOnly,
+}
+
 /// A message that has passed steps 2 and 3 of the publish path.
 pub struct AdmittedMessage {
     record: Record,
-    /// `None` if an earlier attempt has committed the message.
-    sequence: Option<RecordSequence>,
+    sequence: RecordSequence,
+    mode: RepublishMode,
     planned: PlannedExports,
     retained: BoxFuture<'static, Result<(), PublishOutcome>>,
 }
 
-/// A message that is on its way to all recipients, except for inboxes at QoS 2.
+/// A message that is on its way to all recipients, except for the inboxes that get it through its commit.
 #[derive(Default)]
 pub struct RoutedMessage {
     uncommitted: Option<Arc<Republished>>,
@@ -51,9 +59,6 @@ pub struct RoutedMessage {
 }
 
 impl Republisher {
-    /// The number of point-to-point messages that may be in flight, so that their recipient recognizes a second copy.
-    pub const POINT_TO_POINT_MAX: usize = DEDUPLICATION_WINDOW / 4;
-
     /// Returns `None` while this node does not serve.
     #[must_use]
     pub fn new(publisher: &Arc<Publisher>, sink: &Arc<str>, skips_rules: bool) -> Option<Self> {
@@ -68,13 +73,11 @@ impl Republisher {
     }
 
     /// Applies the rules, which see the record's publisher, and starts to store a retained message.
-    ///
-    /// Without `sequence`, the message is only retained. That is for one that is already committed, whose retained copy a
-    /// repeated earlier message may have replaced.
     pub async fn admit(
         &self,
         mut record: Record,
-        sequence: Option<RecordSequence>,
+        sequence: RecordSequence,
+        mode: RepublishMode,
     ) -> Result<AdmittedMessage, PublishOutcome> {
         let publisher = &self.publisher;
         if !publisher.lease.may_serve(self.origin.incarnation) {
@@ -84,16 +87,17 @@ impl Republisher {
         let (id, account) = (publisher.enricher.next_id(), Account::new(&*record.username, Role::Client));
         let message = publisher.enricher.enrich(&record.client_id, &account, &record.message, Some(id)).into_owned();
         let record = Record { id, message, ..record };
-        let planned = match sequence.is_some() && !self.skips_rules && publisher.exporter.wants(&record.message.topic) {
+        let is_routed = mode != RepublishMode::RetainOnly;
+        let planned = match is_routed && !self.skips_rules && publisher.exporter.wants(&record.message.topic) {
             true => self.plan(hop, &record).await?,
             false => PlannedExports { group: InboxGroup(0), exports: Vec::new() },
         };
         if !record.message.retain {
-            return Ok(AdmittedMessage { record, sequence, planned, retained: ready(Ok(())).boxed() });
+            return Ok(AdmittedMessage { record, sequence, mode, planned, retained: ready(Ok(())).boxed() });
         }
         let (store, message, from) =
             (publisher.retained.clone(), record.message.clone(), self.origin.client_id.clone());
-        let may_reject = sequence.is_some() && self.queues_reject() && message.qos > QoS::AtMostOnce;
+        let may_reject = is_routed && self.queues_reject() && message.qos > QoS::AtMostOnce;
         if may_reject && publisher.queue_check.is_any_full(&from, &message).await.ok_or(UNAVAILABLE)? {
             return Err(PublishOutcome::QueueFull { may_have_happened: false });
         }
@@ -102,7 +106,7 @@ impl Republisher {
         if let Some(result) = (&mut retained).now_or_never() {
             retained = ready(result).boxed();
         }
-        Ok(AdmittedMessage { record, sequence, planned, retained })
+        Ok(AdmittedMessage { record, sequence, mode, planned, retained })
     }
 
     async fn plan(&self, hop: Hop, record: &Record) -> Result<PlannedExports, PublishOutcome> {
@@ -119,7 +123,7 @@ impl Republisher {
 
     /// Routes the message once it is retained. No later message can overtake it after the return.
     pub async fn dispatch(&self, admitted: AdmittedMessage) -> (PublishProgress, RoutedMessage) {
-        let AdmittedMessage { record: Record { id, message, .. }, sequence, planned, retained } = admitted;
+        let AdmittedMessage { record: Record { id, message, .. }, sequence, mode, planned, retained } = admitted;
         let mut routed = RoutedMessage::default();
         match retained.await {
             Ok(()) => {}
@@ -127,9 +131,12 @@ impl Republisher {
             Err(PublishOutcome::RetainedLimit) => routed.exceeds_retained_limit = true,
             Err(outcome) => return (PublishProgress::Complete(outcome), routed),
         }
-        let Some(record) = sequence else { return (PublishProgress::Complete(ACCEPTED), routed) };
-        let republished = Arc::new(Republished { record, inbox_write: Mutex::new(None) });
-        routed.uncommitted = (message.qos == QoS::ExactlyOnce).then(|| republished.clone());
+        if mode == RepublishMode::RetainOnly {
+            return (PublishProgress::Complete(ACCEPTED), routed);
+        }
+        let id_of_copies = (mode == RepublishMode::ExactlyOnce).then(|| message_id(&sequence));
+        let republished = Arc::new(Republished { record: sequence, id: id_of_copies, inbox_write: Mutex::new(None) });
+        routed.uncommitted = id_of_copies.map(|_| republished.clone());
         self.publisher.metrics.record_received(&message);
         let origin = SourceOrigin { republished: Some(republished), ..self.origin.clone() };
         let mut progress = self.publisher.continue_with(&origin, Some(planned), (id, &message), true);
@@ -139,7 +146,7 @@ impl Republisher {
         (progress, routed)
     }
 
-    /// Finishes a message whose dispatch has succeeded. At QoS 2, this at once proposes it to its sink's `group`.
+    /// Finishes a message whose dispatch has succeeded. If it needs a commit, it is at once proposed to its sink's `group`.
     pub fn commit(&self, routed: RoutedMessage, group: InboxGroup) -> impl Future<Output = PublishOutcome> + use<> {
         let success = if routed.exceeds_retained_limit { PublishOutcome::RetainedLimit } else { ACCEPTED };
         let proposed = routed.uncommitted.zip(self.publisher.inboxes.log.as_ref()).map(|(republished, log)| {
@@ -171,12 +178,6 @@ impl RoutedMessage {
 }
 
 impl AdmittedMessage {
-    /// Returns true if it counts toward [`Republisher::POINT_TO_POINT_MAX`].
-    #[must_use]
-    pub fn is_point_to_point(&self) -> bool {
-        self.record.message.qos == QoS::ExactlyOnce && target_client(&self.record.message.topic).is_some()
-    }
-
     /// Returns what its records will add to the spools, which do not count them before the dispatch.
     #[must_use]
     pub fn spool_bytes(&self) -> usize {

@@ -108,7 +108,7 @@ impl Publisher {
         };
         let mut spread =
             self.peers.plan_narrowed_fan_out(&message.topic, message.qos, from.client_hash(), fields, &narrow)?;
-        if let Some(key) = self.affinity_key(from, message.qos) {
+        if let Some(key) = self.affinity_key(from) {
             let stable = self.peers.plan_event_fan_out(&message.topic, &key, fields);
             spread = with_shared_destinations(spread, stable, from.client_hash());
         }
@@ -117,8 +117,8 @@ impl Publisher {
     }
 
     /// Returns what chooses the members of shared subscriptions, if another node may repeat the message.
-    fn affinity_key<O: Origin>(&self, from: &O, qos: QoS) -> Option<ClientId> {
-        match from.republished_id(qos) {
+    fn affinity_key<O: Origin>(&self, from: &O) -> Option<ClientId> {
+        match from.republished_id() {
             Some(_) if self.config.shared_strategy == Strategy::HashOfClient => Some(from.client_id().clone()),
             Some(id) => ClientId::new(&id.to_string()).ok(),
             None => from.will_id().is_some_and(is_will_id).then(|| from.client_id().clone()),
@@ -168,9 +168,9 @@ impl Publisher {
             spread.local.will_incarnation = Some(from.incarnation());
             spread.peers.iter_mut().for_each(|(_, part)| part.will_incarnation = Some(from.incarnation()));
         }
-        if message.qos == QoS::ExactlyOnce {
+        if message.qos == QoS::ExactlyOnce || from.republished_id().is_some() {
             let next_id = || self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1);
-            let stable_id = from.will_id().filter(|id| is_will_id(*id)).or(from.republished_id(message.qos));
+            let stable_id = from.will_id().filter(|id| is_will_id(*id)).or(from.republished_id());
             spread = spread.with_message_id(stable_id.unwrap_or_else(next_id));
         }
         let noted = from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
@@ -203,7 +203,7 @@ impl Publisher {
         if let Some(room) = room {
             return Unrouted::new(self, from, message).route_after(room, turn.cloned());
         }
-        if let Some(republished) = from.republished().filter(|_| has_inboxes && message.qos == QoS::ExactlyOnce) {
+        if let Some(republished) = from.republished().filter(|one| has_inboxes && one.id.is_some()) {
             let pending = self.inboxes.pending_writes.begin();
             *republished.inbox_write.lock() = Some(InboxWrite { message: message.clone(), groups: wanting, pending });
             let exported = OptionFuture::from(self.write_exports(from, message.qos));
@@ -253,7 +253,7 @@ impl Publisher {
             self.peers.publish_to_peers(message.clone(), spread.peers);
             return PublishProgress::Complete(PublishOutcome::Accepted { matched: matched || has_inboxes });
         }
-        let (is_rejected, backpressure) = (slow.is_rejected, self.delivery.backpressure_wait(slow));
+        let (is_rejected, backpressure) = (slow.is_rejected(), self.delivery.backpressure_wait(slow));
         // Fast path for the usual case on a single node: the acknowledgement need not wait for any other node.
         if unserved.is_empty() && !is_rejected && self.peers.has_no_remote_targets(&spread) {
             return match backpressure {
