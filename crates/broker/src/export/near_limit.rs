@@ -1,9 +1,9 @@
 //! Keeps space in a sink's spool for healthy records. The nodes share the last quarter of the limit, and neither failing
 //! keys nor failures of rules may use it.
 
-use super::{Exporter, IfFull, SinkProgress};
-use rollcall_inbox::counted_bytes;
-use rollcall_resources::integration::CompiledSink;
+use super::{Exporter, IfFull, PlannedExports, SinkProgress};
+use rollcall_inbox::{SpoolId, counted_bytes};
+use rollcall_resources::integration::{CompiledSink, WhenFull, decode_record};
 use rollcall_types::Record;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -67,6 +67,34 @@ impl Exporter {
         !is_near(usage.of_sink(name) + elsewhere + u64::from(counted_bytes(&record.message)), limit)
     }
 
+    /// Returns the backpressure from the republish sinks of these records, from 0 to 1000. A slow subscriber would slow a
+    /// direct publisher down, so it must not just fill the spool. If the waiting topics are known, only they get any.
+    pub(crate) fn republish_pressure(&self, planned: &PlannedExports) -> u32 {
+        let (sinks, mut highest) = (self.sinks.load(), 0);
+        for records in planned.exports.chunk_by(|one, next| one.spools == next.spools) {
+            for spool in &records[0].spools {
+                let SpoolId::Sink(name) = spool else { continue };
+                let is_paced = |sink: &&Arc<CompiledSink>| {
+                    sink.is_republish() && sink.enabled && sink.when_full == WhenFull::Reject
+                };
+                let Some(sink) = sinks.get(name).filter(is_paced) else { continue };
+                let mut usage = self.usage.lock();
+                let (limit, used) = (self.share_of(name, &mut usage).min(sink.spool_bytes_max), usage.of_sink(name));
+                if pressure(used, limit) <= highest {
+                    continue;
+                }
+                let backlog = used.saturating_sub(usage.progress(name).dead_bytes);
+                let waiting = usage.failing_keys.get(name).filter(|keys| !keys.is_empty()).cloned();
+                drop(usage);
+                let mut keys = records.iter().filter_map(|one| SinkKey::of(sink, decode_record(&one.record)?));
+                if waiting.is_none_or(|waiting| keys.any(|key| waiting.contains(&key))) {
+                    highest = highest.max(pressure(backlog, limit));
+                }
+            }
+        }
+        highest
+    }
+
     /// Returns true if the sink is full, at least for its failing keys.
     #[must_use]
     pub fn is_full_for_any_key(&self, name: &str, sink: &CompiledSink) -> bool {
@@ -87,6 +115,11 @@ impl Exporter {
     }
 }
 
+/// Rises from half of the limit to its last quarter, which rejects the records of waiting topics.
+fn pressure(used: u64, limit: u64) -> u32 {
+    (used.saturating_sub(limit / 2).saturating_mul(1000) / (limit / LAST_PART_DIVISOR).max(1)).min(1000) as u32
+}
+
 fn is_near(used: u64, limit: u64) -> bool {
     used >= limit - limit / LAST_PART_DIVISOR
 }
@@ -102,6 +135,11 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn the_pressure_is_highest_before_records_are_rejected() {
+        assert_eq!([0, 400, 500, 600, 900].map(|used| pressure(used, 800)), [0, 0, 500, 1000, 1000]);
+    }
 
     #[test]
     fn a_flood_through_three_nodes_ends_close_to_the_limit() {

@@ -1,7 +1,8 @@
 //! The publish path's part in data integration: the step that applies the rules, and the entry point for sources.
 
 use crate::{
-    delivery::outcome::{DeliveryResult, PreDispatchFuture, PublishProgress, require_lease_for},
+    client_session::backpressure::delay_for_pressure,
+    delivery::outcome::{DeliveryResult, PreDispatchFuture, PublishProgress, UNMATCHED, require_lease_for},
     export::{IfFull, PlannedExports},
     publish::{
         Publisher,
@@ -99,7 +100,9 @@ impl Publisher {
     ) -> PublishProgress {
         let large = planned.as_ref().filter(|planned| planned.exports.len() > PIPELINED_RECORDS_MAX);
         let awaited: Option<BTreeSet<InboxGroup>> = large.map(|planned| self.exporter.groups_of(planned).collect());
-        let progress = match planned {
+        let paced = planned.as_ref().filter(|_| message.qos > QoS::AtMostOnce && !from.is_source());
+        let pressure = paced.map_or(0, |planned| self.exporter.republish_pressure(planned));
+        let mut progress = match planned {
             Some(planned) if planned.exports.is_empty() => self.check_queues(from, message, acknowledged),
             Some(planned) if planned.enters_history() && self.config.trace_steps > 0 => {
                 let mut traced = Message::clone(message);
@@ -112,6 +115,10 @@ impl Publisher {
                 PublishProgress::Complete(PublishOutcome::SpoolFull)
             }
         };
+        if pressure > 0 {
+            progress =
+                progress.also_wait_for(tokio::time::sleep(delay_for_pressure(pressure)).map(|()| Err(UNMATCHED)));
+        }
         let Some(groups) = awaited else { return progress };
         // All publishers share a group's queue, which a few small messages with `FOREACH` could otherwise fill.
         let (exporter, incarnation) = (self.exporter.clone(), from.incarnation());
