@@ -10,7 +10,7 @@ use rollcall_inbox::{Health, InboxMaintenance, Outcome, Query, RecordSequence, S
 use rollcall_raft::{AppliedPosition, HostedInboxes, SpoolPage, SpoolRead, read_spool};
 use rollcall_types::{EncodedRecord, InboxGroup, LogIndex};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::pending,
     io,
     sync::{Arc, Mutex, Weak},
@@ -22,6 +22,8 @@ use tokio::{sync::watch, time::sleep};
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The maximum length of an error that is stored in the group.
 pub(crate) const ERROR_BYTES_MAX: usize = 1_024;
+
+type SequencesByStream = BTreeMap<Arc<str>, BTreeSet<u64>>;
 
 /// The clients of a group's MQTT sources, by name.
 #[derive(Default)]
@@ -36,6 +38,8 @@ pub(crate) struct GroupLeader {
     pub(crate) node: Arc<Integration>,
     pub(crate) group: InboxGroup,
     pub(crate) source_clients: Arc<SourceClients>,
+    /// What stopped sink loops have delivered but could not remove.
+    pub(crate) delivered_ahead: Arc<Mutex<SequencesByStream>>,
     hosted: Arc<HostedInboxes>,
     term: u64,
 }
@@ -45,7 +49,14 @@ impl GroupLeader {
     pub(crate) fn of(node: &Arc<Integration>, group: InboxGroup) -> Option<Self> {
         let hosted = node.replication.groups().inbox_replica(group)?;
         let term = hosted.handle().leading_term().filter(|term| *term == hosted.replica().position().term)?;
-        Some(GroupLeader { node: node.clone(), group, source_clients: Arc::default(), hosted, term })
+        Some(GroupLeader {
+            node: node.clone(),
+            group,
+            source_clients: Arc::default(),
+            delivered_ahead: Arc::default(),
+            hosted,
+            term,
+        })
     }
 
     pub(crate) fn is_current(&self) -> bool {

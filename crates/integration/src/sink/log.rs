@@ -6,7 +6,12 @@ use rollcall_inbox::{Advance, Health, Placement, SinkSpools, Spool, SpoolChange,
 use rollcall_raft::AppliedPosition;
 use rollcall_resources::integration::CompiledSink;
 use rollcall_types::{EncodedRecord, InboxGroup};
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 use tokio::{sync::watch, time::Instant};
 
 /// After this time without a commit, the leadership is confirmed before a send. A node that was paused or cut off thus
@@ -48,6 +53,11 @@ pub trait SinkLog: Send {
     /// Returns for each record whether a newer retained message may have replaced it. By default none has.
     async fn find_replaced(&mut self, records: &[EncodedRecord]) -> io::Result<Vec<bool>> {
         Ok(vec![false; records.len()])
+    }
+
+    /// Keeps the sequence numbers of delivered records for the stream's next loop on this leader. Returns those kept before.
+    fn swap_delivered_ahead(&self, _stream: Arc<str>, _sequences: BTreeSet<u64>) -> BTreeSet<u64> {
+        BTreeSet::new()
     }
 
     /// Returns only if this node still leads the group.
@@ -152,6 +162,11 @@ impl SinkLog for ReplicatedLog {
 
     fn overtaken_end(&self) -> u64 {
         self.leader.inspect(|spools| spools.placement(&self.name).map_or(0, Placement::overtaken_end))
+    }
+
+    fn swap_delivered_ahead(&self, stream: Arc<str>, sequences: BTreeSet<u64>) -> BTreeSet<u64> {
+        let mut kept = self.leader.delivered_ahead.lock().unwrap_or_else(PoisonError::into_inner);
+        if sequences.is_empty() { kept.remove(&stream) } else { kept.insert(stream, sequences) }.unwrap_or_default()
     }
 
     async fn confirm(&mut self) {

@@ -9,7 +9,8 @@ use crate::sink::{
 use rollcall_contracts::mutants::Mutant;
 use rollcall_inbox::Spool;
 use rollcall_resources::integration::{BatchOutcome, HttpMode, SinkRecord, SinkTarget};
-use std::{io, mem, sync::Arc};
+use rollcall_types::EncodedRecord;
+use std::{io, mem, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The smallest read, and the size of a read beyond the limits of the read-ahead.
@@ -27,6 +28,9 @@ const TRIAGE_RECORDS_MAX: usize = 20_000;
 const SEARCH_READ_BYTES: usize = 256 << 10;
 /// A triage reads beyond the next batch, to find other keys.
 const TRIAGE_READ_BYTES: usize = 1 << 20;
+/// How long the lookahead runs between two batches.
+const LOOKAHEAD_TIME_MAX: Duration = Duration::from_millis(100);
+const LOOKAHEAD_READ_BYTES: usize = 1 << 20;
 
 impl<L: SinkLog> Delivery<L> {
     /// Does the next read, send or check. If none is due, returns when one will be.
@@ -43,6 +47,7 @@ impl<L: SinkLog> Delivery<L> {
             Ok(has_read) => self.load(spool, limit).await.map(|has_loaded| has_read || has_loaded),
             Err(error) => Err(error),
         };
+        let read = self.look_ahead(spool).await.and(read);
         let (has_ready, has_blocked) = (self.window.has_ready(), self.window.has_blocked());
         let can_retry = !self.sender.is_retrying() && self.window.has_retries(now);
         let is_retry = can_retry && now >= self.retries.due && !(self.was_retry && has_ready);
@@ -136,12 +141,7 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             return self.search(spool).await;
         };
-        // A read never returns once the settings have changed.
-        let stored = tokio::select! {
-            biased;
-            () = self.stop.wait() => return Ok(false),
-            stored = self.log.read(spool, from.offset, bytes_max) => stored?,
-        };
+        let Some(stored) = self.read_page(spool, from.offset, bytes_max).await? else { return Ok(false) };
         let (renderer, unix_ms) = (self.renderer(spool), self.clock.unix_ms());
         for (encoded, sequence) in stored.into_iter().zip(from.sequence..) {
             let rendered = renderer.render(sequence, &encoded);
@@ -154,6 +154,39 @@ impl<L: SinkLog> Delivery<L> {
         Ok(true)
     }
 
+    async fn look_ahead(&mut self, spool: &Spool) -> io::Result<()> {
+        if !self.passes_busy_keys {
+            return Ok(());
+        }
+        let (until, unix_ms) = (Instant::now() + LOOKAHEAD_TIME_MAX, self.clock.unix_ms());
+        self.window.update_busy_keys(unix_ms);
+        while Instant::now() < until
+            && let Some(from) = self.window.lookahead_position().filter(|from| from.offset < spool.tail.offset)
+        {
+            let Some(page) = self.read_page(spool, from.offset, LOOKAHEAD_READ_BYTES).await? else { break };
+            if page.is_empty() {
+                break;
+            }
+            let renderer = self.renderer(spool);
+            self.window.look_ahead(from, page, &renderer, unix_ms);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the loop must stop. A read never returns once the settings have changed.
+    async fn read_page(
+        &mut self,
+        spool: &Spool,
+        offset: u64,
+        bytes_max: usize,
+    ) -> io::Result<Option<Vec<EncodedRecord>>> {
+        tokio::select! {
+            biased;
+            () = self.stop.wait() => Ok(None),
+            page = self.log.read(spool, offset, bytes_max) => page.map(Some),
+        }
+    }
+
     /// Looks beyond a full window for a key that may work. Without one, deferring records would only copy them.
     async fn search(&mut self, spool: &Spool) -> io::Result<bool> {
         let is_useful = self.has_waiting_keys() && self.log.can_defer();
@@ -161,7 +194,7 @@ impl<L: SinkLog> Delivery<L> {
         else {
             return Ok(false);
         };
-        let records = self.log.read(spool, from.offset, SEARCH_READ_BYTES).await?;
+        let Some(records) = self.read_page(spool, from.offset, SEARCH_READ_BYTES).await? else { return Ok(false) };
         let renderer = self.renderer(spool);
         self.window.search(&records, &renderer);
         Ok(true)

@@ -23,7 +23,7 @@ use crate::{backoff::Backoff, clock::Clock};
 use rollcall_connectors::http::RESPONSE_LABEL;
 use rollcall_inbox::{Health, Spool};
 use rollcall_resources::integration::{CompiledSink, ConnectorError, SinkTarget};
-use std::{io, mem, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, mem, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 
 /// While keys wait, their new records are deferred and their timers are checked this often.
@@ -67,6 +67,8 @@ struct Delivery<L> {
     /// The number of the spool that the window describes. `None` if the window must be rebuilt.
     number: Option<u64>,
     window: Window,
+    /// Set for a republish sink with more than one topic.
+    passes_busy_keys: bool,
     retry_spool: RetrySpool,
     checkpoints: KeyCheckpoints,
     journal: RetainedJournal,
@@ -132,6 +134,7 @@ pub(crate) async fn deliver_until(
         retries: Schedule { backoff: clock.backoff(), due: now },
         checkpoints: KeyCheckpoints::new(&name, &settings),
         journal: RetainedJournal::new(&name, 0),
+        passes_busy_keys: settings.published_filter().is_some_and(|filter| filter.contains(['+', '#'])),
         log,
         sender: Sender::new(connectors),
         stop,
@@ -168,6 +171,8 @@ pub(crate) async fn deliver_until(
         // A step may finish without waiting, and other sinks share the thread.
         tokio::task::coop::consume_budget().await;
     }
+    let spool = delivery.log.observe();
+    delivery.hand_over(&spool);
     delivery.commit_settled().await;
 }
 
@@ -256,10 +261,18 @@ impl<L: SinkLog> Delivery<L> {
         Renderer::new(self.log.origin(), &self.name, self.settings.clone(), spool)
     }
 
+    fn hand_over(&mut self, spool: &Spool) {
+        if self.number == Some(spool.number) {
+            self.log.swap_delivered_ahead(self.renderer(spool).stream, self.window.delivered_ahead());
+        }
+    }
+
     /// Starts again from the stored state, like a new leader.
     async fn rebuild(&mut self, spool: &Spool) {
         self.finish_background().await;
+        self.hand_over(spool);
         (self.number, self.window) = (Some(spool.number), Window::new(self.settings.orders_retained()));
+        self.window.skip_delivered(self.log.swap_delivered_ahead(self.renderer(spool).stream, BTreeSet::new()));
         if let SinkTarget::Mqtt(mqtt) = &self.settings.target {
             self.window.prefixes = mqtt.prefixes.clone();
         }

@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 impl Window {
     pub(in crate::sink) fn has_full_batch(&self, limit: BatchLimit) -> bool {
-        let sizes = self.ready.iter().filter_map(|sequence| self.pending.get(sequence)).map(|one| one.size);
-        self.ready.len() >= limit.records || sizes.sum::<usize>() >= limit.bytes
+        let ready = self.ready.range(..self.read_position.sequence);
+        let sizes = ready.clone().filter_map(|sequence| self.pending.get(sequence)).map(|one| one.size);
+        ready.take(limit.records).count() == limit.records || sizes.sum::<usize>() >= limit.bytes
     }
 
     pub(in crate::sink) fn ready_records(&self) -> usize {
@@ -46,6 +47,9 @@ impl Window {
             let ready = self.ready.iter().filter_map(|at| self.pending.get(at).map(|one| (*at, one.key)));
             triage.order(ready, &self.accepted, limit.is_probe).into_iter()
         });
+        if preferred.is_none() && !is_retry {
+            preferred = self.order_past_busy_keys(limit.records.div_ceil(2)).map(Vec::into_iter);
+        }
         while batch.len() < limit.records && bytes < limit.bytes {
             let next = match &mut preferred {
                 Some(preferred) => preferred.next().and_then(|sequence| self.ready.take(&sequence)),

@@ -11,6 +11,7 @@ mod batches;
 mod deferred;
 mod eviction;
 mod lanes;
+mod lookahead;
 mod outcomes;
 mod removal;
 mod retained;
@@ -97,6 +98,7 @@ pub(super) struct Window {
     ready: BTreeSet<u64>,
     blocked: HashMap<u64, BlockedKey>,
     pub(super) lanes: lanes::Lanes,
+    lookahead: lookahead::Lookahead,
     /// The blocked keys that have not failed: their first attempt is still in flight.
     straggling: HashSet<u64>,
     /// The blocked keys that are not in flight, in the order of their next retry.
@@ -247,7 +249,9 @@ impl Window {
     pub(super) fn push(&mut self, stored: EncodedRecord, rendered: Result<SinkRecord, String>, unix_ms: u64) {
         let start = self.read_position;
         self.read_position = start.after(&stored);
-        self.insert(start, stored, rendered, unix_ms);
+        if !self.lookahead.taken.remove(&start.sequence) {
+            self.insert(start, stored, rendered, unix_ms);
+        }
     }
 
     fn insert(

@@ -55,10 +55,10 @@ pub(in crate::sink) enum Defer {
 impl Window {
     /// Counts the delivered records that are still in either spool.
     pub(in crate::sink) fn delivered_and_stored(&self) -> u64 {
-        let head = self.head.sequence;
-        let discarded = self.dead.range(head..).count() + self.expired.range(head..).count();
-        let undelivered = (self.pending.range(head..).count() + discarded) as u64;
-        self.read_position.sequence - head - undelivered + self.delivered_deferred
+        let (head, end) = (self.head.sequence, self.read_position.sequence);
+        let discarded = self.dead.range(head..end).count() + self.expired.range(head..end).count();
+        let undelivered = (self.pending.range(head..end).count() + discarded) as u64;
+        end - head - undelivered + self.delivered_deferred
     }
 
     /// Returns true if a dead letter or an expired record waits for the head to pass it.
@@ -69,7 +69,8 @@ impl Window {
 
     /// Returns how far one proposal can advance the head.
     pub(in crate::sink) fn removal(&self, defer: Defer) -> Removal {
-        let mut removal = Removal::up_to(self.deferred.barrier(self.head).unwrap_or(self.read_position));
+        let barrier = self.deferred.barrier(self.head).filter(|at| at.sequence < self.read_position.sequence);
+        let mut removal = Removal::up_to(barrier.unwrap_or(self.read_position));
         removal.extra_bytes = if self.lanes.is_empty() { 0 } else { CONGESTED_EXTRA_BYTES };
         let range = self.head.sequence..removal.to.sequence;
         let (mut pending, mut dead) = (self.pending.range(range.clone()).peekable(), self.dead.range(range).peekable());

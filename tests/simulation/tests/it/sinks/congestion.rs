@@ -1,10 +1,16 @@
 //! Receivers that are healthy, but slower than their records arrive.
 
 use super::{group::Group, target::Target};
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use rollcall_inbox::Health;
 use rollcall_integration::SinkLog as _;
-use rollcall_resources::integration::RecordOutcome::{Congested, Delivered, Unavailable};
-use std::time::Duration;
+use rollcall_resources::integration::{
+    BatchOutcome, ConnectorError,
+    RecordOutcome::{Congested, Delivered, Unavailable},
+    Sink, SinkRecord,
+};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const OTHER_KEY: u64 = 1_000_000;
@@ -72,4 +78,38 @@ async fn keys_keep_their_order_while_they_change_receivers_fail_and_get_new_lead
         group.drain(3_600).await.unwrap();
         assert!(group.check().unwrap() == 0 || has_failovers, "seed {seed}");
     }
+}
+
+/// Publishes 5 000 records a second. Keeps their topics and sequence numbers.
+#[derive(Clone, Default)]
+struct Publisher(Arc<Mutex<Vec<(String, u64)>>>);
+
+#[async_trait]
+impl Sink for Publisher {
+    async fn check(&mut self) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
+        sleep(TICK).await;
+        self.0.lock().extend(batch.iter().take(500).map(|one| (one.topic.clone(), one.sequence)));
+        BatchOutcome::delivered(batch.len().min(500))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_topics_pass_a_backlog_of_the_sink_itself_which_is_not_copied() {
+    let (mut group, publisher) = (start(1), Publisher::default());
+    group.settings = serde_json::json!({"type": "republish", "topic": "out/${clientid}"});
+    group.start_leader((Box::new(publisher.clone()) as Box<dyn Sink>).into());
+    for round in 1..=6 {
+        (0..4_000).for_each(|_| group.publish(round / 4, 200));
+        group.publish(OTHER_KEY, 10);
+        sleep(5 * TICK).await;
+        let other = format!("out/{OTHER_KEY}");
+        assert_eq!(publisher.0.lock().iter().filter(|(topic, _)| *topic == other).count() as u64, round);
+    }
+    group.drain(3).await.unwrap();
+    group.target.script.lock().stored = publisher.0.lock().clone();
+    assert_eq!((group.check(), group.log.retry_spool().tail.sequence), (Ok(0), 0));
 }

@@ -136,13 +136,17 @@ impl Group {
     }
 
     pub(super) fn change_leader(&mut self) {
-        assert!(self.leader.try_join_next().is_none(), "the sink loop has panicked");
-        let sinks = vec![(SINK.to_owned(), serde_json::from_value(self.settings.clone()).unwrap())];
-        let (name, settings) = SinkKind::compile(sinks).pop_first().unwrap();
         let connect = || -> Box<dyn Sink> { Box::new(self.target.clone()) };
         let (main, stragglers) = self.target.with_stragglers();
         let connectors =
             Connectors { main, stragglers: Some(stragglers), retries: self.has_retry_connector.then(connect) };
+        self.start_leader(connectors);
+    }
+
+    pub(super) fn start_leader(&mut self, connectors: Connectors) {
+        assert!(self.leader.try_join_next().is_none(), "the sink loop has panicked");
+        let sinks = vec![(SINK.to_owned(), serde_json::from_value(self.settings.clone()).unwrap())];
+        let (name, settings) = SinkKind::compile(sinks).pop_first().unwrap();
         self.leader = JoinSet::new();
         let log = DelayedLog(self.log.clone(), self.retry_read_time);
         self.leader.spawn(deliver(log, connectors, self.clock.clone(), name, settings));
