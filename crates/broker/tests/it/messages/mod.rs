@@ -12,6 +12,7 @@ pub(crate) mod inbox_group;
 pub(crate) mod inboxes;
 pub(crate) mod point_to_point;
 pub(crate) mod queued_qos_0;
+pub(crate) mod republished;
 pub(crate) mod retained;
 pub(crate) mod routing_report;
 pub(crate) mod sharing;
