@@ -98,7 +98,7 @@ async fn has_space(node: &Integration, sink: &str, growth: u64, limit: u64) -> R
     for group in GroupSpools::of_all(node).await? {
         let spools = SinkSpools::of(&group.spools, sink);
         used += spools.bytes();
-        backlog += spools.main.pending_bytes();
+        backlog += spools.main.pending_bytes() + spools.retries.pending_bytes();
     }
     Ok(used + growth <= limit / 2 || (backlog <= limit / BATCH_DIVISOR && used / 2 <= limit))
 }
