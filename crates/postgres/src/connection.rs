@@ -21,6 +21,8 @@ const RESPONSE_BYTES_PER_REQUEST_BYTE: usize = 8;
 const SLOW_FAILURE: Duration = Duration::from_millis(500);
 /// How long a silent server is not tried if a primary is available.
 const STANDBY_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// The same for a comparison, which delays no caller.
+const COMPARISON_RETRY_DELAY: Duration = Duration::from_secs(30);
 const REPLACED: &str = "another host has replaced this primary; to use it anyway, list only this host";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,7 +44,26 @@ pub(crate) struct ServerHistory {
     primary: Mutex<Option<Primary>>,
 }
 
+impl ServerHistory {
+    pub(crate) fn has_primary(&self) -> bool {
+        self.primary.lock().is_some()
+    }
+
+    pub(crate) fn is_replaced(&self, server: Option<&Primary>) -> bool {
+        server.is_some_and(|server| self.primary.lock().as_ref().is_some_and(|known| known.has_replaced(server)))
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Use,
+    /// Also compares the known primary with the other servers.
+    Compare,
+}
+
 pub struct Connection {
+    /// Set for a writable server in a list of hosts.
+    pub(crate) primary: Option<Primary>,
     wire: Wire,
     /// A pooler announces an invented one.
     pub(crate) process_id: i32,
@@ -52,19 +73,27 @@ pub struct Connection {
 impl Connection {
     /// Uses the first suitable server. Each gets a share of the time, so that a silent one does not hide the others.
     pub async fn connect(config: &Config) -> Result<Self, Error> {
-        Self::connect_avoiding(config, &ServerHistory::default()).await
+        Self::connect_avoiding(config, &ServerHistory::default(), Purpose::Use).await
     }
 
     /// Tries the silent servers last. An unknown primary is compared with the other servers before it is used.
-    pub(crate) async fn connect_avoiding(config: &Config, history: &ServerHistory) -> Result<Self, Error> {
-        let (silent, known) = (&history.silent, history.primary.lock().clone());
+    pub(crate) async fn connect_avoiding(
+        config: &Config,
+        history: &ServerHistory,
+        purpose: Purpose,
+    ) -> Result<Self, Error> {
+        let silent = &history.silent;
+        let (known, retry_delay) = match purpose {
+            Purpose::Use => (history.primary.lock().clone(), STANDBY_RETRY_DELAY),
+            Purpose::Compare => (None, COMPARISON_RETRY_DELAY),
+        };
         let (mut newest, mut is_full) = (None::<Primary>, false);
         let (started, servers, mut problems) = (Instant::now(), &config.url.servers, Vec::new());
         let mut order: Vec<_> = servers.iter().enumerate().collect();
         order.sort_by_cached_key(|(index, _)| silent.lock().get(index).copied());
         let (target, mut fallback) = (config.url.target_session, None);
         for (tried, (index, server)) in order.into_iter().enumerate() {
-            if fallback.is_some() && silent.lock().get(&index).is_some_and(|at| at.elapsed() < STANDBY_RETRY_DELAY) {
+            if fallback.is_some() && silent.lock().get(&index).is_some_and(|at| at.elapsed() < retry_delay) {
                 break;
             }
             let shares = servers.len() - tried + usize::from(fallback.is_some());
@@ -72,10 +101,11 @@ impl Connection {
             let limit = share.min(config.url.connect_timeout.unwrap_or(Duration::MAX));
             let began = Instant::now();
             match tokio::time::timeout(limit, Self::open(config, server, limit)).await.unwrap_or(Err(Error::Timeout)) {
-                Ok((connection, is_suitable, rows)) => {
+                Ok((mut connection, is_suitable, rows)) => {
+                    connection.primary = Primary::parse(index, &rows);
                     silent.lock().remove(&index);
-                    let problem = match (target, Primary::parse(index, &rows)) {
-                        (_, Some(found)) if known.as_ref().is_some_and(|known| known.has_replaced(&found)) => REPLACED,
+                    let problem = match (target, connection.primary.clone()) {
+                        (_, found) if history.is_replaced(found.as_ref()) => REPLACED,
                         (TargetSession::PreferStandby, _) if is_suitable => return Ok(connection),
                         (_, found) if is_suitable && fallback.is_none() && (found.is_none() || found == known) => {
                             return Ok(connection);
@@ -104,7 +134,7 @@ impl Connection {
                 }
             }
         }
-        if newest.is_some() {
+        if newest.is_some() && !history.is_replaced(newest.as_ref()) {
             *history.primary.lock() = newest;
         }
         let error = if is_full { Error::TooManyConnections } else { Error::Connection };
@@ -114,7 +144,7 @@ impl Connection {
     /// Also returns whether the server matches `target_session_attrs`, and the result for [`Primary`].
     async fn open(config: &Config, server: &Server, limit: Duration) -> Result<(Self, bool, Rows), Error> {
         let (wire, process_id) = startup::open(config, server, limit).await?;
-        let mut connection = Connection { wire, process_id, state: State::Idle };
+        let mut connection = Connection { primary: None, wire, process_id, state: State::Idle };
         // A pooler does not pass on the parameters with which a server reports this.
         let condition = match config.url.target_session {
             // PgBouncer accepts logins while its database is down.

@@ -107,11 +107,11 @@ impl Inventory {
     }
 
     /// A server that does not report its usage sets no limit.
-    async fn read_usage(&self, connection: &mut Connection) -> Result<Vec<Usage>, Error> {
+    async fn read_usage(&self, connection: &mut Connection, timeout: Duration) -> Result<Vec<Usage>, Error> {
         if self.sizing == Sizing::Fixed {
             return Ok(Vec::new());
         }
-        match connection.query(&[USAGE.into()], USAGE_TIMEOUT).await {
+        match connection.query(&[USAGE.into()], timeout).await {
             Err(Error::Server(_)) => Ok(Vec::new()),
             result => Ok(Usage::parse(&result?[0], connection.process_id)),
         }
@@ -137,9 +137,9 @@ impl Inventory {
                 counts.idle.extend(last);
                 is_due = counts.capacity.connections < self.size || (counts.has_usage && counts.open() > 1);
             });
-            if is_due && let Ok((mut pooled, since)) = self.permit().await.take_idle() {
+            if is_due && let Ok((mut pooled, since)) = self.permit().await.take_idle(|_| true) {
                 pooled.idle_since = Some(since);
-                if let Ok(usage) = self.read_usage(&mut pooled).await {
+                if let Ok(usage) = self.read_usage(&mut pooled, USAGE_TIMEOUT).await {
                     self.update(|counts| self.resize(counts, &usage));
                 }
             }
@@ -152,10 +152,14 @@ pub struct Permit<'a>(&'a Inventory);
 
 impl<'a> Permit<'a> {
     /// Also returns since when the connection is idle.
-    pub(crate) fn take_idle(self) -> Result<(PooledConnection<'a>, Instant), Self> {
+    pub(crate) fn take_idle(
+        self,
+        is_usable: impl Fn(&Connection) -> bool,
+    ) -> Result<(PooledConnection<'a>, Instant), Self> {
         let mut taken = None;
         self.0.update(|counts| {
             counts.idle.retain_mut(|(one, since)| since.elapsed() < IDLE_TIMEOUT && !one.is_closed_by_server());
+            counts.idle.retain(|(one, _)| is_usable(one));
             taken = counts.idle.pop();
             counts.lent += usize::from(taken.is_some());
         });
@@ -165,7 +169,8 @@ impl<'a> Permit<'a> {
 
     /// Counts a new connection together with the server's usage, so that the pool grows no further before that.
     pub(crate) async fn add(self, mut connection: Connection) -> Result<PooledConnection<'a>, Error> {
-        let usage = self.0.read_usage(&mut connection).await?;
+        // A pooler may queue the query. The caller limits the wait.
+        let usage = self.0.read_usage(&mut connection, Duration::MAX).await?;
         self.0.update(|counts| {
             counts.lent += 1;
             self.0.resize(counts, &usage);

@@ -2,7 +2,7 @@
 
 use crate::{
     capacity::Sizing,
-    connection::{Connection, ServerHistory},
+    connection::{Connection, Purpose, ServerHistory},
     error::Error,
     inventory::{Inventory, Permit, PooledConnection},
     startup::Config,
@@ -19,10 +19,26 @@ use tokio::{task::JoinSet, time::Instant};
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 /// A query on a reused connection is hedged after this time, or after a quarter of its timeout if that is shorter.
 const HEDGE_DELAY_MAX: Duration = Duration::from_secs(1);
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Endpoint {
     config: Box<dyn Fn() -> Result<Config, String> + Send + Sync>,
     history: ServerHistory,
+}
+
+impl Endpoint {
+    /// Finds a promotion that broke no connection, or a newer primary that was unreachable.
+    async fn watch_primary(&self, inventory: &Inventory) {
+        loop {
+            tokio::time::sleep(COMPARISON_INTERVAL).await;
+            if self.history.has_primary()
+                && inventory.open() > 0
+                && let Ok(config) = (self.config)()
+            {
+                drop(Connection::connect_avoiding(&config, &self.history, Purpose::Compare).await);
+            }
+        }
+    }
 }
 
 pub struct Pool {
@@ -128,10 +144,12 @@ impl Pool {
     /// Takes a permit of this pool, and returns an idle connection or a new one.
     pub async fn connection<'a>(&self, permit: Permit<'a>) -> Result<PooledConnection<'a>, Error> {
         self.maintenance.get_or_init(|| {
-            let inventory = self.inventory.clone();
-            JoinSet::from_iter([async move { inventory.maintain().await }])
+            let (inventory, endpoint) = (self.inventory.clone(), self.endpoint.clone());
+            JoinSet::from_iter([async move {
+                tokio::join!(inventory.maintain(), endpoint.watch_primary(&inventory));
+            }])
         });
-        let permit = match permit.take_idle() {
+        let permit = match permit.take_idle(|one| !self.endpoint.history.is_replaced(one.primary.as_ref())) {
             Ok((pooled, _)) => return Ok(pooled),
             Err(permit) => permit,
         };
@@ -163,7 +181,7 @@ impl Pool {
             return Err(error.clone());
         }
         let config = (self.endpoint.config)().map_err(Error::Connection)?;
-        let result = Box::pin(Connection::connect_avoiding(&config, &self.endpoint.history)).await;
+        let result = Box::pin(Connection::connect_avoiding(&config, &self.endpoint.history, Purpose::Use)).await;
         *self.failure.lock() = result.as_ref().err().map(|error| (error.clone(), Instant::now()));
         result
     }

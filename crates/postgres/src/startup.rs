@@ -90,8 +90,8 @@ fn explain_handshake(error: &str, ca_option: &str) -> String {
     let is_any = |causes: &[&str]| causes.iter().any(|cause| error.contains(cause));
     if is_any(&["UnknownIssuer", "BadSignature", "CaUsedAsEndEntity"]) {
         return format!(
-            "the server's certificate is not signed by a trusted authority; set {ca_option} to your provider's CA, \
-             or use sslmode=no-verify to encrypt without verifying the server"
+            "the server's certificate is not signed by a trusted authority; set {ca_option} to your provider's CA \
+             and any intermediates, or use sslmode=no-verify to encrypt without verifying the server"
         );
     }
     if is_any(&["UnsupportedSignatureAlgorithm", "HandshakeFailure", "ProtocolVersion"]) {

@@ -49,6 +49,7 @@ async fn a_sink_follows_the_writable_host() {
     set_read_only(&mut second, true);
     assert_eq!(send_with_retries(&mut *sink, &numbers([2])).await, []);
     assert_eq!([first.numbers("data"), second.numbers("data")], ["2", "1"]);
+    drop(sink);
     for (wanted, expected) in [("read-only", Some("1")), ("prefer-standby", Some("2")), ("standby", None)] {
         let config =
             config(&format!("{},{}", first.address, second.address), &format!("target_session_attrs={wanted}"));
