@@ -10,9 +10,10 @@ use crate::spool::SpoolId;
 
 /// Deleted sinks leave their streams behind, so the one that was used least recently is evicted.
 const STREAMS_MAX: usize = 4_096;
-/// Ranges accumulate only behind a record that waits. The newest two generations are kept; evicting one can only cause
+const BLOCK_BITS: u64 = u128::BITS as u64;
+/// Blocks accumulate only behind a record that waits. The newest two generations are kept; evicting one can only cause
 /// duplicates.
-const GENERATION_RANGES_MAX: usize = 1 << 16;
+const GENERATION_BLOCKS_MAX: usize = 1 << 16;
 
 /// Identifies a record in a sink's spool. Every attempt to deliver the record has the same stream and number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,24 +24,21 @@ pub struct RecordSequence {
     pub removed_before: u64,
 }
 
-/// Maps the start of each range to its exclusive end.
+/// A set of numbers, with one bit for each.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Ranges(BTreeMap<u64, u64>);
+struct Bitmap(BTreeMap<u64, u128>);
 
-impl Ranges {
+impl Bitmap {
     fn contains(&self, number: u64) -> bool {
-        self.0.range(..=number).next_back().is_some_and(|(_, end)| number < *end)
+        self.0.get(&(number / BLOCK_BITS)).is_some_and(|block| block & (1 << (number % BLOCK_BITS)) != 0)
     }
 
     fn insert(&mut self, number: u64) {
-        let next = number.saturating_add(1);
-        let end = self.0.remove(&next).unwrap_or(next);
-        let adjacent = self.0.range(..number).next_back().filter(|(_, end)| **end == number);
-        self.0.insert(adjacent.map_or(number, |(start, _)| *start), end);
+        *self.0.entry(number / BLOCK_BITS).or_default() |= 1 << (number % BLOCK_BITS);
     }
 
-    fn remove_before(&mut self, number: u64) {
-        while self.0.first_key_value().is_some_and(|(_, end)| *end <= number) {
+    fn remove_blocks_before(&mut self, number: u64) {
+        while self.0.first_key_value().is_some_and(|(block, _)| *block < number / BLOCK_BITS) {
             self.0.pop_first();
         }
     }
@@ -49,8 +47,8 @@ impl Ranges {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Stream {
     removed_before: u64,
-    young: Ranges,
-    old: Ranges,
+    young: Bitmap,
+    old: Bitmap,
     used_at: LogIndex,
 }
 
@@ -80,9 +78,9 @@ impl AppliedSequences {
             return false;
         }
         (stream.used_at, stream.removed_before) = (index, stream.removed_before.max(record.removed_before));
-        stream.young.remove_before(stream.removed_before);
-        stream.old.remove_before(stream.removed_before);
-        if stream.young.0.len() >= GENERATION_RANGES_MAX {
+        stream.young.remove_blocks_before(stream.removed_before);
+        stream.old.remove_blocks_before(stream.removed_before);
+        if stream.young.0.len() >= GENERATION_BLOCKS_MAX {
             stream.old = std::mem::take(&mut stream.young);
         }
         stream.young.insert(record.number);
@@ -103,33 +101,36 @@ mod tests {
         applied.insert(&RecordSequence { stream: "s".into(), number, removed_before }, None, LogIndex(1))
     }
 
-    fn range_count(applied: &AppliedSequences) -> usize {
+    fn block_count(applied: &AppliedSequences) -> usize {
         applied.0.values().map(|stream| stream.young.0.len() + stream.old.0.len()).sum()
     }
 
     #[test]
-    fn numbers_in_any_order_are_applied_once_and_merge() {
+    fn numbers_in_any_order_are_applied_once_and_share_a_block() {
         let mut applied = AppliedSequences::default();
         for number in [3, 1, 5, 2, 0, 4] {
             assert_eq!([insert(&mut applied, number, 0), insert(&mut applied, number, 0)], [true, false]);
         }
-        assert_eq!(range_count(&applied), 1);
+        assert_eq!(block_count(&applied), 1);
     }
 
     #[test]
     fn removed_records_take_no_space_and_stay_duplicates() {
         let mut applied = AppliedSequences::default();
-        assert!(insert(&mut applied, 0, 0) && insert(&mut applied, 2, 0) && insert(&mut applied, 9, 5));
-        assert_eq!(range_count(&applied), 1);
-        assert_eq!([insert(&mut applied, 2, 0), insert(&mut applied, 5, 0)], [false, true]);
+        assert!(insert(&mut applied, 0, 0) && insert(&mut applied, 2, 0) && insert(&mut applied, 900, 500));
+        assert_eq!(block_count(&applied), 1);
+        assert_eq!([insert(&mut applied, 2, 0), insert(&mut applied, 500, 0)], [false, true]);
     }
 
     #[test]
     fn an_eviction_never_hides_a_waiting_record() {
-        let (mut applied, count) = (AppliedSequences::default(), GENERATION_RANGES_MAX as u64 * 2 + 1);
-        assert!((1..=count).all(|half| insert(&mut applied, half * 2, 0)));
-        assert_eq!(range_count(&applied), GENERATION_RANGES_MAX + 1);
-        assert_eq!([1, 1, count * 2 - 2].map(|number| insert(&mut applied, number, 0)), [true, false, false]);
+        let (mut applied, count) = (AppliedSequences::default(), GENERATION_BLOCKS_MAX as u64 * 2 + 1);
+        assert!((1..=count).all(|block| insert(&mut applied, block * BLOCK_BITS, 0)));
+        assert_eq!(block_count(&applied), GENERATION_BLOCKS_MAX + 1);
+        assert_eq!(
+            [1, 1, (count - 1) * BLOCK_BITS].map(|number| insert(&mut applied, number, 0)),
+            [true, false, false]
+        );
     }
 
     #[test]
