@@ -110,7 +110,15 @@ impl InboxState {
         let check = |(topic, target): &(String, Option<ClientId>)| {
             let mut congested = Vec::new();
             let mut visit = |inbox: &Inbox, allowance| {
-                let pressure = self.pressure_unless_stalled(inbox, allowance, now, query.stalled_after_ms);
+                // A client that is about to reconnect must not lose the backlog that waits for it.
+                let offline_since = ClusterTime(inbox.ends_at.0.saturating_sub(u64::from(inbox.expiry_s) * 1000));
+                let active_at =
+                    inbox.connection.as_ref().map_or(offline_since, |connection| connection.last_progress_at);
+                let pressure = if now.since(active_at) < query.stalled_after_ms {
+                    self.fill_pressure(inbox, allowance)
+                } else {
+                    0
+                };
                 congested.extend((pressure > 0).then(|| (inbox.client_id.clone(), pressure)));
             };
             if let Some((_, inbox)) = target.as_ref().and_then(|id| self.inbox_of(id)) {
@@ -350,6 +358,10 @@ impl InboxState {
         {
             return 0;
         }
+        self.fill_pressure(inbox, allowance)
+    }
+
+    fn fill_pressure(&self, inbox: &Inbox, allowance: Allowance) -> u32 {
         let (limits, (messages, bytes)) = (self.limits_under(inbox, allowance), inbox.usage());
         upper_half_permille(messages, u64::from(limits.messages) + UNREPORTED_MAX)
             .max(upper_half_permille(bytes, limits.bytes))

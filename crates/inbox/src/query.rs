@@ -198,7 +198,7 @@ pub struct CongestionQuery {
     pub stalled_after_ms: u64,
 }
 
-/// A topic with a recipient that is connected and consuming, and whose queue is more than half full.
+/// A topic with a recipient that is consuming or has just disconnected, and whose queue is more than half full.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CongestedTopic {
     pub topic: String,

@@ -8,13 +8,16 @@ use std::{
     mem,
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// Other publishers can keep a queue congested forever, so it still gets this fraction of a window per period, up to a
 /// pressure that leaves space for that.
 const MIN_SHARE_DIVISOR: usize = 32;
 const MIN_SHARE_PERIOD: Duration = Duration::from_secs(1);
 const MIN_SHARE_PRESSURE_MAX: u32 = 750;
+/// How long a check is repeated while a congested subscriber may be on a node that does not respond.
+const INCOMPLETE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A number of messages and bytes. The message that exceeds the bytes is the last one.
 #[derive(Clone, Copy)]
@@ -38,6 +41,8 @@ pub(crate) struct PublishWindow {
     topics: BTreeSet<String>,
     /// While set, messages are checked before they are published. Otherwise a window is checked afterwards.
     is_congested: bool,
+    /// The congested subscribers of the last check.
+    subscribers: BTreeSet<ClientId>,
     min_shares: HashMap<ClientId, Budget>,
     min_shares_since: Instant,
 }
@@ -51,6 +56,7 @@ impl PublishWindow {
             topics: BTreeSet::new(),
             // A previous leader may have filled the queues.
             is_congested: true,
+            subscribers: BTreeSet::new(),
             min_shares: HashMap::new(),
             min_shares_since: Instant::now(),
         }
@@ -69,7 +75,7 @@ impl PublishWindow {
 
     /// Opens the window. Returns the indexes of the `next` messages that must wait, the first of each topic, with their
     /// subscribers.
-    pub(crate) async fn open<F: Future<Output = Vec<CongestedTopic>>>(
+    pub(crate) async fn open<F: Future<Output = (Vec<CongestedTopic>, bool)>>(
         &mut self,
         next: &[&Message],
         find_congested: impl Fn(Vec<String>) -> F,
@@ -79,7 +85,7 @@ impl PublishWindow {
         }
         self.left = self.size;
         let mut topics = mem::take(&mut self.topics);
-        if !self.is_congested && find_congested(Vec::from_iter(topics.clone())).await.is_empty() {
+        if !self.is_congested && find_congested(Vec::from_iter(topics.clone())).await.0.is_empty() {
             return Vec::new();
         }
         for message in next {
@@ -87,8 +93,16 @@ impl PublishWindow {
                 topics.insert(message.topic.clone());
             }
         }
-        let congested = find_congested(Vec::from_iter(topics)).await;
-        self.select_waiting(next, &congested)
+        let deadline = Instant::now() + INCOMPLETE_CHECK_TIMEOUT;
+        loop {
+            let (congested, is_complete) = find_congested(Vec::from_iter(topics.clone())).await;
+            let subscribers: BTreeSet<ClientId> = congested.iter().map(|one| one.client_id.clone()).collect();
+            if is_complete || self.subscribers.is_subset(&subscribers) || Instant::now() >= deadline {
+                self.subscribers = subscribers;
+                return self.select_waiting(next, &congested);
+            }
+            sleep(CHECK_RETRY_DELAY).await;
+        }
     }
 
     fn select_waiting(&mut self, next: &[&Message], congested: &[CongestedTopic]) -> Vec<(usize, ClientId)> {
@@ -145,10 +159,19 @@ mod tests {
         };
         let find = |topics: Vec<String>| {
             queries.set(queries.get() + 1);
-            std::future::ready(topics.into_iter().filter_map(congested).collect())
+            std::future::ready((topics.into_iter().filter_map(congested).collect(), true))
         };
         let waiting = window.open(&Vec::from_iter(&messages), find).await;
         (waiting.into_iter().map(|(index, _)| index).collect(), queries.get())
+    }
+
+    #[tokio::test]
+    async fn a_missing_response_does_not_end_a_congestion() {
+        let (mut window, queries) = (window(), Cell::new(0));
+        open(&mut window, &["900"]).await;
+        let find = |_| std::future::ready((Vec::new(), queries.replace(queries.get() + 1) > 0));
+        assert!(window.open(&[&message("900")], find).await.is_empty());
+        assert_eq!(queries.get(), 2);
     }
 
     #[tokio::test]

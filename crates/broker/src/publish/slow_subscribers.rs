@@ -94,10 +94,11 @@ impl SlowSubscribers {
         addressed.chain(subscribed).find(is_slow).map(|session| session.client_id.clone())
     }
 
-    /// Returns those of the topics that have such a recipient, unless its queue can still grow.
-    pub async fn congested_topics(&self, topics: Vec<String>) -> Vec<CongestedTopic> {
+    /// Returns those of the topics that have such a recipient, unless its queue can still grow. The flag is false if a
+    /// node or an inbox group has not responded.
+    pub async fn congested_topics(&self, topics: Vec<String>) -> (Vec<CongestedTopic>, bool) {
         if topics.is_empty() {
-            return Vec::new();
+            return (Vec::new(), true);
         }
         let with_target = |topic: String| {
             let target = target_client(&topic).and_then(|id| ClientId::new(id).ok());
@@ -110,6 +111,8 @@ impl SlowSubscribers {
         let mut all = self.local_congested_topics(&query);
         let stored = self.query_inboxes(Query::CongestedTopics(Box::new(query.clone())));
         let (stored, remote) = join(stored, self.query_peers(PeerRequest::ListCongestedTopics(query))).await;
+        let is_complete = stored.len() >= self.inboxes.bootstrapped_log().map_or(0, |log| log.groups().len())
+            && remote.len() >= self.peer_client.links.as_ref().map_or(0, |links| links.live_peers().len());
         for response in stored {
             if let InboxQueryResponse::CongestedTopics(found) = response {
                 all.extend(found);
@@ -124,7 +127,8 @@ impl SlowSubscribers {
         for one in all {
             by_topic.entry(one.topic).or_default().push((one.client_id, one.pressure));
         }
-        by_topic.into_iter().filter_map(|(topic, recipients)| CongestedTopic::of(&topic, recipients)).collect()
+        let merged = by_topic.into_iter().filter_map(|(topic, recipients)| CongestedTopic::of(&topic, recipients));
+        (merged.collect(), is_complete)
     }
 
     pub(crate) fn local_congested_topics(&self, query: &CongestionQuery) -> Vec<CongestedTopic> {

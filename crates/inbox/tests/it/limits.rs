@@ -106,7 +106,7 @@ fn a_congested_subscriber_is_slow_until_it_stalls_or_disconnects() {
 #[test]
 fn a_topic_is_congested_by_its_subscriber_or_by_the_client_that_it_addresses() {
     let mut world = World::limited(1000, 2000, u64::MAX);
-    world.subscriber("car", "t");
+    let car = world.subscriber("car", "t");
     world.publish_times(15, sized("t", 100));
     let topics = vec![("t".into(), None), ("other".into(), None), ("direct".into(), Some(client("car")))];
     let query = rollcall_inbox::CongestionQuery { topics, stalled_after_ms: 10_000 };
@@ -115,10 +115,15 @@ fn a_topic_is_congested_by_its_subscriber_or_by_the_client_that_it_addresses() {
         client_id: client("car"),
         pressure: 500,
     });
-    assert_eq!(
-        world.answer(Query::CongestedTopics(Box::new(query))),
-        InboxQueryResponse::CongestedTopics(expected.into())
-    );
+    let (query, expected) =
+        (Query::CongestedTopics(Box::new(query)), InboxQueryResponse::CongestedTopics(expected.into()));
+    assert_eq!(world.answer(query.clone()), expected);
+    world.now = ClusterTime(5000);
+    world.detach(car, 0, u32::MAX);
+    world.now = ClusterTime(14_999);
+    assert_eq!(world.answer(query.clone()), expected);
+    world.now = ClusterTime(15_000);
+    assert_eq!(world.answer(query), InboxQueryResponse::CongestedTopics(Vec::new()));
 }
 
 #[test]

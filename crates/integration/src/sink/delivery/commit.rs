@@ -129,6 +129,10 @@ impl<L: SinkLog> Delivery<L> {
             self.retry_spool.is_closing = true;
             let Ok(has_maintained) = self.maintain_retry_spool(&spool).await else { return };
             if !has_maintained && !self.retry_spool.has_settled() {
+                // Otherwise the next task would repeat an older record of a key, but not the newer one.
+                if self.window.delivered_and_stored() == 0 {
+                    self.log.swap_delivered_ahead(self.renderer(&spool).stream, self.window.delivered_ahead());
+                }
                 return;
             }
             tokio::task::yield_now().await;

@@ -171,8 +171,6 @@ pub(crate) async fn deliver_until(
         // A step may finish without waiting, and other sinks share the thread.
         tokio::task::coop::consume_budget().await;
     }
-    let spool = delivery.log.observe();
-    delivery.hand_over(&spool);
     delivery.commit_settled().await;
 }
 
@@ -261,16 +259,9 @@ impl<L: SinkLog> Delivery<L> {
         Renderer::new(self.log.origin(), &self.name, self.settings.clone(), spool)
     }
 
-    fn hand_over(&mut self, spool: &Spool) {
-        if self.number == Some(spool.number) {
-            self.log.swap_delivered_ahead(self.renderer(spool).stream, self.window.delivered_ahead());
-        }
-    }
-
     /// Starts again from the stored state, like a new leader.
     async fn rebuild(&mut self, spool: &Spool) {
         self.finish_background().await;
-        self.hand_over(spool);
         (self.number, self.window) = (Some(spool.number), Window::new(self.settings.orders_retained()));
         self.window.skip_delivered(self.log.swap_delivered_ahead(self.renderer(spool).stream, BTreeSet::new()));
         if let SinkTarget::Mqtt(mqtt) = &self.settings.target {
