@@ -124,6 +124,11 @@ impl InboxState {
             if let Some((_, inbox)) = target.as_ref().and_then(|id| self.inbox_of(id)) {
                 visit(inbox, Allowance::Normal);
             }
+            self.filters.shared.for_each_match(topic, |filter, ()| {
+                let unserved = self.filters.members(filter).filter(|members| members.connected.is_empty());
+                let slots = unserved.into_iter().flat_map(|members| members.offline.keys());
+                slots.filter_map(|slot| self.stored.inboxes.get(*slot)).for_each(|one| visit(one, Allowance::Normal));
+            });
             self.for_each_subscriber(topic, visit);
             CongestedTopic::of(topic, congested)
         };
