@@ -238,7 +238,9 @@ declare namespace Api {
   type ClaimedAction = "connect" | "publish" | "subscribe" | "all";
   type ClearedDeadLetters = {
     "count": number;
+    "next"?: string | null;
     "remaining": number;
+    "warnings"?: Array<Api.RetryWarning>;
   };
   type Client = {
     "client_id": string;
@@ -1070,6 +1072,10 @@ declare namespace Api {
     "online": Array<string>;
     "retired": number;
   };
+  type RetryWarning = {
+    "count": number;
+    "message": string;
+  };
   type Role = "client" | "viewer" | "operator" | "admin";
   type Routing = {
     "broadcast": Array<Api.Broadcast>;
@@ -1083,6 +1089,7 @@ declare namespace Api {
   type Rule = {
     "dialect"?: "rollcall" | "emqx" | "aws";
     "enabled"?: boolean;
+    "keep_input_bytes"?: number;
     "name"?: string;
     "remark"?: string;
     "revision"?: number;
