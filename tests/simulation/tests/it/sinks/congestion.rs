@@ -109,7 +109,8 @@ async fn other_topics_pass_a_backlog_of_the_sink_itself_which_is_not_copied() {
         let other = format!("out/{OTHER_KEY}");
         assert_eq!(publisher.0.lock().iter().filter(|(topic, _)| *topic == other).count() as u64, round);
     }
-    group.drain(3).await.unwrap();
+    // With their commits, the 48 full batches and the first small ones take just over 6 s, of which 3 have passed.
+    group.drain(4).await.unwrap();
     group.target.script.lock().stored = publisher.0.lock().clone();
     assert_eq!((group.check(), group.log.retry_spool().tail.sequence), (Ok(0), 0));
 }
