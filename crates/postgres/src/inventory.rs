@@ -75,8 +75,9 @@ impl Inventory {
     }
 
     pub(crate) async fn permit(&self) -> Permit<'_> {
+        let mut counts = self.counts.subscribe();
         let _first = self.queue.lock().await;
-        drop(self.counts.subscribe().wait_for(Counts::has_permit).await);
+        drop(counts.wait_for(Counts::has_permit).await);
         self.update(|counts| counts.permits += 1);
         Permit(self)
     }
@@ -86,8 +87,10 @@ impl Inventory {
     }
 
     pub(crate) fn is_contended(&self) -> bool {
-        let (has_waiters, counts) = (self.queue.try_lock().is_err(), self.counts.borrow());
-        counts.permits >= self.size || (has_waiters && counts.is_saturated())
+        // Each waiting caller has a receiver. It may not have taken a released permit yet.
+        let counts = self.counts.borrow();
+        let demand = counts.permits + self.counts.receiver_count();
+        demand >= self.size || demand > counts.capacity.connections
     }
 
     pub(crate) fn open(&self) -> usize {
