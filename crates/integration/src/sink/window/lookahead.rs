@@ -14,6 +14,7 @@ const LAG_MIN_MS: u64 = 200;
 const BUSY_DIVISOR: usize = 8;
 const BUSY_READY_BYTES_MIN: usize = 64 << 10;
 const BUSY_PAGE_BYTES_MIN: usize = 512 << 10;
+const READY_SAMPLE_RECORDS: usize = 1_024;
 /// Records beyond the read position cannot be deferred, so they must leave memory for the others.
 const HELD_BYTES_MAX: usize = 2 << 20;
 /// Limits what the next leader sends again.
@@ -56,8 +57,10 @@ impl Window {
         let first = ready.peek().map_or(end, |one| one.start.sequence);
         self.lookahead.busy.retain(|_, last| *last >= first);
         if ready.peek().is_some_and(|one| unix_ms >= one.record.record.id.unix_ms() + LAG_MIN_MS) {
-            self.lookahead
-                .find_busy(ready.map(|one| (one.key, one.start.sequence, one.held_bytes())), BUSY_READY_BYTES_MIN);
+            self.lookahead.find_busy(
+                ready.take(READY_SAMPLE_RECORDS).map(|one| (one.key, one.start.sequence, one.held_bytes())),
+                BUSY_READY_BYTES_MIN,
+            );
         }
     }
 
@@ -110,9 +113,12 @@ impl Window {
         }
     }
 
-    /// Returns the ready records with up to `count` of keys that are not busy first, or `None` if no key is busy.
+    /// Returns the ready records with up to `count` of keys that are not busy first, or `None` if none can pass.
     pub(super) fn order_past_busy_keys(&self, mut count: usize) -> Option<Vec<u64>> {
         let busy = Some(&self.lookahead.busy).filter(|busy| !busy.is_empty())?;
+        let mut keys = self.pending.values().map(|one| one.key);
+        let first_key = keys.next()?;
+        keys.find(|key| *key != first_key)?;
         // A key that has become busy must not keep the memory of the lookahead.
         let ahead: HashSet<u64> = self.pending.range(self.read_position.sequence..).map(|(_, one)| one.key).collect();
         let (mut first, rest): (Vec<u64>, Vec<u64>) = self.ready.iter().partition(|at| {
