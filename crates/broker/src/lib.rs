@@ -121,7 +121,7 @@ pub use publish::{
     Publisher,
     export::SourceIdentity,
     point_to_point::PointToPoint,
-    republish::{AdmittedMessage, RepublishMode, Republisher, RoutedMessage},
+    republish::{AdmitError, AdmittedMessage, RepublishMode, Republisher, RoutedMessage},
     slow_subscribers::SlowSubscribers,
 };
 pub use reconcile::{ReconcileReport, Reconciler};

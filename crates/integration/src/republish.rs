@@ -11,7 +11,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use rollcall_broker::{AdmittedMessage, PublishProgress, Republisher};
+use rollcall_broker::{AdmitError, AdmittedMessage, PublishProgress, Republisher};
 use rollcall_contracts::InboxLog as _;
 use rollcall_resources::integration::{
     BatchOutcome, CompiledSink, ConnectorError, RecordOutcome, Sink, SinkRecord, SinkTarget, VIA_PROPERTY,
@@ -179,7 +179,15 @@ impl RepublishSink {
                     spool_bytes += message.spool_bytes();
                     admitted.push((position, message));
                 }
-                Err(outcome) => progress.settle(position, outcome),
+                Err(AdmitError::Publish(outcome)) => progress.settle(position, outcome),
+                Err(AdmitError::SinkFull(sink)) => {
+                    progress.failed.insert(one.topic.as_str(), position);
+                    let reason = format!("cannot publish: the spool of sink {sink:?} is full; see its status");
+                    progress.outcome.records[position] = RecordOutcome::Unavailable(reason);
+                }
+                Err(AdmitError::RuleFailed(reason)) => {
+                    progress.outcome.records[position] = RecordOutcome::Rejected(reason)
+                }
             }
             if !self.window.is_open() || spool_bytes >= UNCOUNTED_BYTES_MAX || started.elapsed() >= ADMISSION_TIME_MAX {
                 break;

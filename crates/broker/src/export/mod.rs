@@ -61,6 +61,13 @@ pub enum IfFull {
     Overdraw,
 }
 
+/// A sink that has no space for a message.
+pub(crate) struct FullSink {
+    pub(crate) name: Arc<str>,
+    /// Set if the record would have been the dead letter of a failed rule.
+    pub(crate) rule_failure: Option<String>,
+}
+
 /// The records for one message. Empty if nothing selects it.
 pub struct PlannedExports {
     pub group: InboxGroup,
@@ -151,7 +158,7 @@ impl Exporter {
     /// `None` if the message must be rejected because a spool is full.
     #[must_use]
     pub fn plan(&self, record: &Record, source: Option<&str>, if_full: IfFull) -> Option<PlannedExports> {
-        self.plan_after(None, record, source, if_full)
+        self.plan_after(None, record, source, if_full).ok()
     }
 
     /// Like [`Self::plan`], for the message of a republish sink. It still counts as coming from its source.
@@ -160,7 +167,7 @@ impl Exporter {
         hop: &chains::Hop,
         record: &Record,
         if_full: IfFull,
-    ) -> Option<PlannedExports> {
+    ) -> Result<PlannedExports, FullSink> {
         let name = record
             .client_id
             .as_str()
@@ -177,8 +184,8 @@ impl Exporter {
         record: &Record,
         source: Option<&str>,
         if_full: IfFull,
-    ) -> Option<PlannedExports> {
-        let Some(log) = &self.log else { return Some(PlannedExports { group: InboxGroup(0), exports: Vec::new() }) };
+    ) -> Result<PlannedExports, FullSink> {
+        let Some(log) = &self.log else { return Ok(PlannedExports { group: InboxGroup(0), exports: Vec::new() }) };
         // New sinks take effect before new rules, so this order finds every sink of these rules.
         let rules = self.rules.load();
         let mut results = SmallVec::<[_; 2]>::new();
@@ -192,7 +199,7 @@ impl Exporter {
         };
         let copies = hop.map_or(1, |hop| hop.copies);
         let context = Context { record, node: &self.config.node_name, copies, has_format_8: log.has_format_8() };
-        // Returns `None` if a full spool rejects the message. Without an output, the record is that of a failure.
+        // Fails if a full spool rejects the message. Without an output, the record is that of a failure.
         let add_sinks = |export: &mut Export, rule: &CompiledRule, output: Option<&Record>| {
             // Format 7 has promised that the failure of such a rule rejects no message.
             let may_reject = if_full == IfFull::Reject && (output.is_some() || !rule.statement.is_basic());
@@ -211,11 +218,13 @@ impl Exporter {
                 match is_full {
                     false => export.spools.push(id),
                     true if hop.is_some_and(|hop| self.may_overfill(hop, name, sink)) => export.spools.push(id),
-                    true if may_reject && sink.when_full == WhenFull::Reject => return None,
+                    true if may_reject && sink.when_full == WhenFull::Reject => {
+                        return Err(FullSink { name: name.clone(), rule_failure: None });
+                    }
                     true => export.dropped.push(id),
                 }
             }
-            Some(())
+            Ok(())
         };
         let mut dead_letters = Vec::new();
         // All `SELECT *` rules and the history share one copy.
@@ -233,11 +242,11 @@ impl Exporter {
                 evaluation.error().zip(evaluation.failure_reason()).filter(|_| context.has_format_8)
             {
                 let letter = dead_letters.push_mut(empty.clone());
-                if add_sinks(letter, rule, None).is_none() {
+                if let Err(full) = add_sinks(letter, rule, None) {
                     // The alarm of the rule shows the operator why publishers are rejected.
                     self.rule_counters.record(&rule.name, result);
                     self.report_rule_failure(&rule.name, record, error);
-                    return None;
+                    return Err(FullSink { rule_failure: Some(reason), ..full });
                 }
                 if !letter.spools.is_empty() {
                     letter.record = Arc::new(evaluation.failure_letter(reason));
@@ -293,7 +302,7 @@ impl Exporter {
         let overhead: usize = exports.iter().map(|export| export.bytes() - export.record.0.len()).sum();
         oversized::replace(&mut exports, record, oversized::RECORD_BYTES_MAX.saturating_sub(overhead));
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
-        Some(PlannedExports { group, exports })
+        Ok(PlannedExports { group, exports })
     }
 
     /// Returns what the retry of a dead letter with this record appends to the sink. It may evaluate rules.

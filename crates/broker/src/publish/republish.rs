@@ -6,7 +6,7 @@
 
 use crate::{
     delivery::{outcome::PublishProgress, republished::message_id},
-    export::{IfFull, PlannedExports, chains::Hop},
+    export::{FullSink, IfFull, PlannedExports, chains::Hop},
     publish::{
         Publisher,
         export::INLINE_RULE_BYTES_MAX,
@@ -40,6 +40,31 @@ pub enum RepublishMode {
     ExactlyOnce,
     /// For a committed message whose retained copy a repeated earlier one may have replaced.
     RetainOnly,
+}
+
+pub enum AdmitError {
+    Publish(PublishOutcome),
+    /// The message must wait for space in this sink.
+    SinkFull(Arc<str>),
+    /// A rule fails for the message, and its sink has no space for the dead letter. Only an operator frees such space, so
+    /// waiting would block the healthy messages of the topic.
+    RuleFailed(String),
+}
+
+impl From<PublishOutcome> for AdmitError {
+    fn from(outcome: PublishOutcome) -> Self {
+        AdmitError::Publish(outcome)
+    }
+}
+
+impl From<FullSink> for AdmitError {
+    fn from(FullSink { name, rule_failure }: FullSink) -> Self {
+        let Some(failure) = rule_failure else { return AdmitError::SinkFull(name) };
+        AdmitError::RuleFailed(format!(
+            "not published, because sink {name:?} has no space for more dead letters and {failure}; correct the rule, \
+             and retry the dead letters of both sinks"
+        ))
+    }
 }
 
 /// A message that has passed steps 2 and 3 of the publish path.
@@ -78,10 +103,10 @@ impl Republisher {
         mut record: Record,
         sequence: RecordSequence,
         mode: RepublishMode,
-    ) -> Result<AdmittedMessage, PublishOutcome> {
+    ) -> Result<AdmittedMessage, AdmitError> {
         let publisher = &self.publisher;
         if !publisher.lease.may_serve(self.origin.incarnation) {
-            return Err(UNAVAILABLE);
+            return Err(UNAVAILABLE.into());
         }
         let hop = Hop::take(self.sink.clone(), Arc::make_mut(&mut record.message));
         let (id, account) = (publisher.enricher.next_id(), Account::new(&*record.username, Role::Client));
@@ -99,7 +124,7 @@ impl Republisher {
             (publisher.retained.clone(), record.message.clone(), self.origin.client_id.clone());
         let may_reject = is_routed && self.queues_reject() && message.qos > QoS::AtMostOnce;
         if may_reject && publisher.queue_check.is_any_full(&from, &message).await.ok_or(UNAVAILABLE)? {
-            return Err(PublishOutcome::QueueFull { may_have_happened: false });
+            return Err(PublishOutcome::QueueFull { may_have_happened: false }.into());
         }
         let mut retained = async move { store.store_message(&message, &from).await }.boxed();
         // The first poll queues the change, which fixes its order.
@@ -109,16 +134,16 @@ impl Republisher {
         Ok(AdmittedMessage { record, sequence, mode, planned, retained })
     }
 
-    async fn plan(&self, hop: Hop, record: &Record) -> Result<PlannedExports, PublishOutcome> {
+    async fn plan(&self, hop: Hop, record: &Record) -> Result<PlannedExports, AdmitError> {
         let (exporter, message) = (&self.publisher.exporter, &record.message);
         let if_full = if message.qos == QoS::AtMostOnce { IfFull::Drop } else { IfFull::Reject };
         let work = exporter.rule_cost(&message.topic) * counted_bytes(message) as usize;
         let (exporter, record) = (exporter.clone(), record.clone());
-        let plan = move || exporter.plan_republished(&hop, &record, if_full).ok_or(PublishOutcome::SpoolFull);
+        let plan = move || exporter.plan_republished(&hop, &record, if_full).map_err(AdmitError::from);
         if work <= INLINE_RULE_BYTES_MAX {
             return plan();
         }
-        self.publisher.evaluator.offload(plan).await.unwrap_or(Err(UNAVAILABLE))
+        self.publisher.evaluator.offload(plan).await.unwrap_or(Err(UNAVAILABLE.into()))
     }
 
     /// Routes the message once it is retained. No later message can overtake it after the return.

@@ -135,6 +135,22 @@ fn dead_letters_leave_space_for_healthy_records(cluster: &Cluster) {
     await_sink(cluster, "spared", WITHIN, |status| status["delivered"] == 1);
 }
 
+fn a_failure_without_space_in_the_next_sink_does_not_block_its_topic(cluster: &Cluster) {
+    connect(cluster, "relay", "SELECT * FROM 'relay'", &to("relayed", json!({})));
+    let sql = "SELECT 1 div payload.n AS n FROM 'relayed'";
+    connect(
+        cluster,
+        "narrow",
+        sql,
+        &json!({"type": "http", "url": "http://127.0.0.1:1/", "enabled": false, "spool_bytes_max": 65_536}),
+    );
+    for payload in [json!({"n": 0, "pad": "x".repeat(50_000)}), json!({"n": 1})] {
+        publish(cluster, "relaying", "relay", &payload);
+    }
+    await_counts(cluster, "relay", 1, 1);
+    assert!(get(cluster, 0, "sinks/relay/dead-letters").to_string().contains("narrow"));
+}
+
 fn an_edit_under_traffic_repeats_no_message(cluster: &Cluster) {
     let sink = |version: u32| to("edited", json!({"user_properties": {"version": version.to_string()}}));
     connect(cluster, "edited", "SELECT * FROM 'edit'", &sink(0));
@@ -246,6 +262,7 @@ fn rules_republish_in_order_and_cycles_end() {
     a_reserved_topic_is_a_dead_letter_whose_retry_replaces_no_newer_state(&cluster);
     a_failed_statement_leaves_a_dead_letter_that_is_never_published(&cluster);
     dead_letters_leave_space_for_healthy_records(&cluster);
+    a_failure_without_space_in_the_next_sink_does_not_block_its_topic(&cluster);
     an_edit_under_traffic_repeats_no_message(&cluster);
     a_cycle_of_two_full_spools_drains_and_ends(&cluster);
     a_rule_that_selects_its_own_output_has_a_warning(&cluster);
