@@ -8,6 +8,9 @@ use std::{
     sync::Arc,
 };
 
+/// The user property that marks the records of a resync.
+pub const RESYNC_PROPERTY: &str = "rollcall-resync";
+
 #[derive(Clone, Debug)]
 pub struct Context {
     pub cluster_id: Arc<str>,

@@ -14,7 +14,7 @@ pub mod postgres;
 mod progress;
 pub mod rocketmq;
 
-pub use context::Context;
+pub use context::{Context, RESYNC_PROPERTY};
 
 use rollcall_resources::integration::{Sink, SinkTarget, Source, SourceTarget};
 

@@ -2,6 +2,7 @@
 
 use crate::{Integration, unix_ms};
 use rollcall_broker::{Wills, event_message};
+use rollcall_connectors::RESYNC_PROPERTY;
 use rollcall_contracts::{EventKind, EventsGap, FeedEvent, MissingEvents};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::{ClientId, FeedPosition, Message, MessageId, PartitionId, Record};
@@ -10,8 +11,6 @@ use std::{net::SocketAddr, sync::Arc};
 
 /// The client id of the record that reports missed events.
 const GAP_CLIENT_ID: &str = "$rollcall";
-/// The user property that marks the records of a resync, whichever fields a rule selects.
-pub(crate) const RESYNC_PROPERTY: &str = "rollcall-resync";
 
 /// Returns `None` if nothing selects the entry's topic, and for a reissued will, whose first entry was exported.
 pub(crate) fn of_entry(node: &Integration, partition: PartitionId, entry: &FeedEntry) -> Option<Record> {

@@ -228,6 +228,9 @@ impl PostgresSink {
                 }
                 result => result?,
             };
+            if let Some(key) = &self.identity_key {
+                table_identity::recount(transaction, &tables, key, batch).await;
+            }
             self.tables = Some(tables);
             self.discarded.clear();
             self.note_outcomes(batch, &outcomes);

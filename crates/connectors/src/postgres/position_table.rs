@@ -59,7 +59,7 @@ pub(super) fn setup_statements(name: &str, role: &str) -> String {
 }
 
 pub(super) struct PositionTable {
-    name: String,
+    pub(super) name: String,
     select: String,
     upsert: String,
 }

@@ -8,9 +8,9 @@ use super::{
     timeout_of,
     transaction::{Transaction, statement},
 };
-use crate::context::Context;
+use crate::context::{Context, RESYNC_PROPERTY};
 use rollcall_postgres::Statement;
-use rollcall_resources::integration::{ConnectorError, PostgresSinkSettings};
+use rollcall_resources::integration::{ConnectorError, PostgresSinkSettings, SinkRecord};
 use serde::Deserialize;
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
@@ -20,6 +20,7 @@ const COUNTED_ROWS_MAX: u64 = 10_000;
 const EMPTIED_FACTOR: u64 = 10;
 /// A check may be lost, so it waits for neither the disk nor a standby.
 const NO_FLUSH: &str = "SET LOCAL synchronous_commit = off";
+const RECOUNT_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The row of a status table in the position table.
 #[derive(Default, Deserialize)]
@@ -63,13 +64,12 @@ impl Identity {
         if transaction.query(&[privilege]).await?[0].rows.is_empty() {
             return Ok(false);
         }
-        let (is_complete, was_empty) = (self.rows * 2 > last.rows, last.rows == 0);
+        let is_complete = self.rows * 2 > last.rows;
         let sql = format!(
             "SELECT FROM (SELECT age(xmin) AS age FROM {table} LIMIT {COUNTED_ROWS_MAX}) sample \
              WHERE age > age($2::xid) AND age($2::xid) >= 0 \
              OR {is_complete} AND age IN (SELECT age(xmin) FROM pg_attribute WHERE attrelid = to_regclass($1)) \
-             OR {is_complete} AND ({was_empty} \
-             OR EXISTS (SELECT FROM pg_extension WHERE extname ~ '^pg_(repack|squeeze)$')) \
+             OR {is_complete} AND EXISTS (SELECT FROM pg_extension WHERE extname ~ '^pg_(repack|squeeze)$') \
              AND age > (SELECT max(age(xmin)) FROM pg_class WHERE oid = to_regclass($1) \
              OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique)) LIMIT 1"
         );
@@ -78,6 +78,28 @@ impl Identity {
 
     fn parse(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
+    }
+}
+
+/// Stores the current row count if it is higher. Otherwise the loss of rows written since the last check goes unnoticed.
+fn recount_statement(tables: &Tables, key: &str) -> Statement {
+    let (table, positions) = (&tables.mapping.table.name, &tables.positions.name);
+    let sql = format!(
+        "UPDATE {positions} SET position = position || jsonb_build_object('horizon', identity->'horizon', \
+         'rows', greatest(position->'rows', identity->'rows')) FROM ({} OFFSET 0) seen \
+         WHERE stream = $2 AND position->'file' = identity->'file'",
+        Identity::query(table).sql()
+    );
+    statement(&sql, [table, key])
+}
+
+/// Call this after a commit. It runs only while a table can grow quickly: in a load, and ever more rarely in a new stream.
+pub(super) async fn recount(transaction: &mut Transaction<'_>, tables: &Tables, key: &str, batch: &[SinkRecord]) {
+    let is_load = |one: &SinkRecord| one.record.message.properties.user.iter().any(|(name, _)| name == RESYNC_PROPERTY);
+    if batch.iter().any(|one| (one.sequence + 1).is_power_of_two() || is_load(one)) {
+        let wait = transaction.lock_timeout(RECOUNT_LOCK_TIMEOUT);
+        // The next check counts too.
+        drop(transaction.begin([NO_FLUSH.into(), wait, recount_statement(tables, key), "COMMIT".into()]).await);
     }
 }
 
@@ -92,7 +114,7 @@ pub struct TableIdentity {
     database: Arc<Database>,
     timeout: Duration,
     started: String,
-    store: Statement,
+    store: [Statement; 2],
 }
 
 impl TableIdentity {
@@ -102,19 +124,23 @@ impl TableIdentity {
         let _turn = database.check_turn().await;
         let mut transaction = database.transaction(timeout).await?;
         let read = async {
-            let Tables { mapping, positions } = Tables::prepare(&mut transaction, settings).await?;
-            let results = transaction.query(&[Identity::query(&mapping.table.name), positions.get(&key)]).await?;
-            let (json, stored) = (results[0].get(0, "identity").unwrap_or_default(), results[1].get(0, "position"));
+            let tables = Tables::prepare(&mut transaction, settings).await?;
+            let Tables { mapping, positions } = &tables;
+            // It keeps a recount from being overwritten, and shows other clusters that this one is running.
+            let touch = positions.merge(&key, &json!({}));
+            let results =
+                transaction.query(&[touch, Identity::query(&mapping.table.name), positions.get(&key)]).await?;
+            let (json, stored) = (results[1].get(0, "identity").unwrap_or_default(), results[2].get(0, "position"));
             let [current, last] = [json, stored.unwrap_or_default()].map(Identity::parse);
             let is_changed = current.table != last.table
                 || current.rows * EMPTIED_FACTOR < last.rows
                 || (current.file != last.file
                     && !current.is_rewrite_of(&last, &mapping.table.name, &mut transaction).await?);
-            // The update also shows other clusters that this one is running.
             let seen = json!({"rows": current.rows, "file": current.file, "horizon": current.horizon});
-            let update = positions.merge(&key, &if is_changed { json!({}) } else { seen });
-            transaction.commit([NO_FLUSH.into(), update]).await?;
-            let (database, store, started) = (database.clone(), positions.set(&key, json), current.started);
+            let update = (!is_changed).then(|| positions.merge(&key, &seen));
+            transaction.commit(Vec::from_iter(update.into_iter().chain([NO_FLUSH.into()]))).await?;
+            let (database, store, started) =
+                (database.clone(), [positions.set(&key, json), recount_statement(&tables, &key)], current.started);
             let identity = TableIdentity { is_first: stored.is_none(), database, timeout, started, store };
             Ok::<_, Failure>(is_changed.then_some(identity))
         };
@@ -130,7 +156,7 @@ impl TableIdentity {
             if transaction.begin([SERVER_START.into()]).await?[0].get(0, "started") != Some(&self.started) {
                 return Err(Failure::from("the database has restarted"));
             }
-            Ok(transaction.commit([self.store]).await?)
+            Ok(transaction.commit(self.store).await?)
         };
         let result = write.await;
         transaction.finish(result).await

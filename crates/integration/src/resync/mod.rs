@@ -15,7 +15,8 @@ pub(crate) use hold::ResyncHold;
 pub(crate) use resyncer::{PAGE_INTERVAL, Resyncer};
 pub(crate) use status_rules::StatusRules;
 
-use crate::{Integration, feed_records::RESYNC_PROPERTY, leader::GroupLeader};
+use crate::{Integration, leader::GroupLeader};
+use rollcall_connectors::RESYNC_PROPERTY;
 use rollcall_contracts::{EventKind, InboxLog as _};
 use rollcall_inbox::{InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange};
 use rollcall_resources::integration::{DeadLetter, IntegrationError, decode_record, sinks_of_event, status_sinks_of};

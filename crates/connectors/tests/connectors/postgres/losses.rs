@@ -57,6 +57,13 @@ async fn only_a_loss_of_rows_changes_the_identity_of_a_table() {
         assert_eq!([needs_load().await, needs_load().await], [expected, false], "{sql}");
     }
 
+    // No check runs between the write and the command.
+    for (sql, expected) in [("DELETE FROM status", true), ("VACUUM FULL status", false), ("TRUNCATE status", true)] {
+        send_with_retries(&mut *postgres::sink(&settings, context()), &numbers(0..3)).await;
+        target.sql(sql);
+        assert_eq!(needs_load().await, expected, "{sql}");
+    }
+
     // Another cluster must not set this one's clients offline.
     target.sql("INSERT INTO status VALUES (1, true)");
     assert_eq!(OnlineRows::new(&settings, context()).next_page().await, Ok(Some(vec!["1".to_owned()])));
