@@ -29,6 +29,7 @@ mod republish;
 mod republish_attempts;
 mod republish_window;
 mod resync;
+mod retain_only;
 mod retried_records;
 mod retried_retained;
 mod shared;

@@ -6,12 +6,13 @@ use crate::{
     overtaken_wills::PublishTimes,
     republish_attempts::Attempts,
     republish_window::PublishWindow,
+    retain_only::{self, NOT_RETAINED},
     source::{CLUSTER_UNAVAILABLE, QUOTA_TIMEOUT, Verdict, verdict},
     unix_ms,
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use rollcall_broker::{AdmitError, AdmittedMessage, PublishProgress, Republisher};
+use rollcall_broker::{AdmitError, AdmittedMessage, PublishProgress, RepublishMode, Republisher};
 use rollcall_contracts::InboxLog as _;
 use rollcall_resources::integration::{
     BatchOutcome, CompiledSink, ConnectorError, RecordOutcome, Sink, SinkRecord, SinkTarget, VIA_PROPERTY,
@@ -31,7 +32,6 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(100);
 const ADMISSION_TIME_MAX: Duration = Duration::from_millis(100);
 /// How far one window can take the spools of later sinks beyond their limits.
 const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
-const NOT_RETAINED: &str = "published, but not retained: a limit on retained messages is reached";
 
 struct RepublishSink {
     leader: GroupLeader,
@@ -153,7 +153,7 @@ impl RepublishSink {
             if progress.follows_failure(position) {
                 continue;
             }
-            let record = match prepare(one, &node.config.source_limits) {
+            let mut record = match prepare(one, &node.config.source_limits) {
                 Ok(record) => record,
                 Err(outcome) => {
                     progress.outcome.records[position] = outcome;
@@ -169,6 +169,7 @@ impl RepublishSink {
                 progress.outcome.records[position] = RecordOutcome::Delivered;
                 continue;
             };
+            let mode = if retain_only::take(&mut record) { RepublishMode::RetainOnly } else { mode };
             if timeout(QUOTA_TIMEOUT, node.broker.publisher.wait_for_source_quota()).await.is_err() {
                 progress.settle(position, PublishOutcome::OverQuota { retry_after_ms: 1 });
                 break;

@@ -1,6 +1,6 @@
 //! Makes the records that replace some dead letters of a sink in one log entry.
 
-use crate::{Integration, group_spools::GroupSpools, retried_records};
+use crate::{Integration, group_spools::GroupSpools, retain_only, retried_records};
 use rollcall_inbox::{Advance, SinkSpools, SpoolChange};
 use rollcall_raft::run_blocking;
 use rollcall_resources::integration::{DeadLetter, IntegrationError};
@@ -39,7 +39,11 @@ impl RetryBatch {
             for letter in decoded {
                 batch.letters += 1;
                 let Some(letter) = letter else { continue };
-                let retried = exporter.retry(&name, letter.record);
+                let published = retain_only::published(&letter);
+                let mut retried = exporter.retry(&name, letter.record);
+                if let Some(published) = published {
+                    retried.records.iter_mut().for_each(|record| retain_only::mark_if_same(record, &published));
+                }
                 batch.bytes += size(&retried.records);
                 batch.records.extend(retried.records);
                 batch.warnings.extend(retried.warning);

@@ -1,5 +1,6 @@
 //! Applies a sink's templates to stored records.
 
+use crate::retain_only;
 use rollcall_contracts::{EventKind, is_event_topic};
 use rollcall_inbox::Spool;
 use rollcall_resources::integration::{CompiledSink, SinkRecord, decode_deliverable};
@@ -21,11 +22,16 @@ impl Renderer {
     }
 
     pub(crate) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {
-        let record = decode_deliverable(encoded)?;
+        let mut record = decode_deliverable(encoded)?;
+        // The mark bypasses the templates, which may copy or drop user properties.
+        let is_published = retain_only::take(&mut record);
         let selected = record.message.topic.as_str();
         let may_report_disconnect = selected == EventKind::Disconnected.topic() || !is_event_topic(selected);
         let request = self.settings.render_request(&record)?;
-        let (topic, key, record) = self.settings.render(record)?;
+        let (topic, key, mut record) = self.settings.render(record)?;
+        if is_published && self.settings.is_republish() {
+            retain_only::mark(Arc::make_mut(&mut record.message));
+        }
         Ok(SinkRecord {
             stream: self.stream.clone(),
             sequence,
