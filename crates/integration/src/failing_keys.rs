@@ -140,7 +140,13 @@ impl GroupKeys {
             // This leaves out the failures of rules, which have their own limit.
             Sampled::DeadLetters => decode_deliverable(&DeadLetter::decode(&stored)?.record).ok(),
         });
-        self.keys.extend(records.filter_map(|record| SinkKey::of(sink, record)).take(free));
+        let by_publisher = sampled == Sampled::DeadLetters && sink.is_republish();
+        let key_of = |record| {
+            let publisher = by_publisher.then(|| SinkKey::of_publisher(&record));
+            // A record whose templates fail is recognized on arrival, so its publisher's valid ones can still pass.
+            SinkKey::of(sink, record).map(|key| publisher.unwrap_or(key))
+        };
+        self.keys.extend(records.filter_map(key_of).take(free));
         true
     }
 }

@@ -17,18 +17,29 @@ const UNREPORTED_DIVISOR: u64 = 32;
 /// Lets one burst fill a small spool.
 const UNREPORTED_BYTES_MIN: u64 = 1 << 20;
 
-/// A hash of a record's topic and key in the target. Records for which it is equal wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct SinkKey(u64);
+pub enum SinkKey {
+    /// A hash of a record's topic and key in the target. Records for which it is equal wait for each other.
+    Target(u64),
+    /// A hash of the client id, for the dead letters of a republish sink, whose topics healthy devices may share.
+    Publisher(u64),
+}
 
 impl SinkKey {
+    #[must_use]
+    pub fn of_publisher(record: &Record) -> Self {
+        let mut hasher = DefaultHasher::new();
+        record.client_id.as_str().hash(&mut hasher);
+        SinkKey::Publisher(hasher.finish())
+    }
+
     /// Returns `None` if the record cannot be rendered.
     #[must_use]
     pub fn of(sink: &CompiledSink, record: Record) -> Option<Self> {
         let (topic, key, _) = sink.render(record).ok()?;
         let mut hasher = DefaultHasher::new();
         (topic, key).hash(&mut hasher);
-        Some(SinkKey(hasher.finish()))
+        Some(SinkKey::Target(hasher.finish()))
     }
 }
 
@@ -52,7 +63,9 @@ impl Exporter {
             return false;
         }
         match SinkKey::of(sink, record.clone()) {
-            Some(key) => failing.is_some_and(|keys| keys.contains(&key)),
+            Some(key) => {
+                failing.is_some_and(|keys| keys.contains(&key) || keys.contains(&SinkKey::of_publisher(record)))
+            }
             // It would become a dead letter.
             None => sink.is_republish(),
         }
@@ -84,7 +97,11 @@ impl Exporter {
                     continue;
                 }
                 let backlog = used.saturating_sub(usage.progress(name).dead_bytes);
-                let waiting = usage.failing_keys.get(name).filter(|keys| !keys.is_empty()).cloned();
+                let waiting = usage
+                    .failing_keys
+                    .get(name)
+                    .filter(|keys| matches!(keys.first(), Some(SinkKey::Target(_))))
+                    .cloned();
                 drop(usage);
                 let mut keys = records.iter().filter_map(|one| SinkKey::of(sink, decode_record(&one.record)?));
                 if waiting.is_none_or(|waiting| keys.any(|key| waiting.contains(&key))) {

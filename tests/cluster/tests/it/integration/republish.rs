@@ -136,7 +136,7 @@ fn dead_letters_leave_space_for_healthy_records(cluster: &Cluster) {
 }
 
 fn a_failure_without_space_in_the_next_sink_does_not_block_its_topic(cluster: &Cluster) {
-    connect(cluster, "relay", "SELECT * FROM 'relay'", &to("relayed", json!({})));
+    connect(cluster, "relay", "SELECT * FROM 'relay'", &to("relayed", json!({"spool_bytes_max": 65_536})));
     let sql = "SELECT 1 div payload.n AS n FROM 'relayed'";
     connect(
         cluster,
@@ -144,9 +144,13 @@ fn a_failure_without_space_in_the_next_sink_does_not_block_its_topic(cluster: &C
         sql,
         &json!({"type": "http", "url": "http://127.0.0.1:1/", "enabled": false, "spool_bytes_max": 65_536}),
     );
-    for payload in [json!({"n": 0, "pad": "x".repeat(50_000)}), json!({"n": 1})] {
-        publish(cluster, "relaying", "relay", &payload);
-    }
+    publish(cluster, "malformed", "relay", &json!({"n": 0, "pad": "x".repeat(50_000)}));
+    await_sink(cluster, "relay", WITHIN, |status| status["dead"] == 1 && status["spool_full"] == true);
+    let (mut healthy, _) = arrive(cluster, 0, &user_connect(Version::V5, "healthy"));
+    rollcall_test_cluster::deadline::until("another publisher of the topic is accepted", WITHIN, || {
+        let code = healthy.publish_acknowledged("relay", br#"{"n":1}"#, false).unwrap();
+        if code < 0x80 { Ok(()) } else { Err(code.to_string()) }
+    });
     await_counts(cluster, "relay", 1, 1);
     assert!(get(cluster, 0, "sinks/relay/dead-letters").to_string().contains("narrow"));
 }
