@@ -6,7 +6,7 @@ use crate::{
     overtaken_wills::PublishTimes,
     republish_attempts::Attempts,
     republish_window::PublishWindow,
-    retain_only::{self, NOT_RETAINED},
+    retain_only,
     source::{CLUSTER_UNAVAILABLE, QUOTA_TIMEOUT, Verdict, verdict},
     unix_ms,
 };
@@ -113,7 +113,7 @@ impl Progress<'_> {
         self.outcome.records[position] = match verdict(outcome) {
             Verdict::Published => RecordOutcome::Delivered,
             Verdict::Drop(_) if matches!(outcome, PublishOutcome::RetainedLimit) => {
-                RecordOutcome::Rejected(NOT_RETAINED.to_owned())
+                RecordOutcome::Rejected(retain_only::reason(&batch[position].record))
             }
             Verdict::Drop(reason) => RecordOutcome::Rejected(reason.to_owned()),
             Verdict::Retry(reason) => {
@@ -169,7 +169,7 @@ impl RepublishSink {
                 progress.outcome.records[position] = RecordOutcome::Delivered;
                 continue;
             };
-            let mode = if retain_only::take(&mut record) { RepublishMode::RetainOnly } else { mode };
+            let mode = if retain_only::take_is_published(&mut record) { RepublishMode::RetainOnly } else { mode };
             if timeout(QUOTA_TIMEOUT, node.broker.publisher.wait_for_source_quota()).await.is_err() {
                 progress.settle(position, PublishOutcome::OverQuota { retry_after_ms: 1 });
                 break;

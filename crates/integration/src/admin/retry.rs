@@ -39,11 +39,8 @@ impl RetryBatch {
             for letter in decoded {
                 batch.letters += 1;
                 let Some(letter) = letter else { continue };
-                let published = retain_only::published(&letter);
                 let mut retried = exporter.retry(&name, letter.record);
-                if let Some(published) = published {
-                    retried.records.iter_mut().for_each(|record| retain_only::mark_if_same(record, &published));
-                }
+                retried.records.iter_mut().for_each(|record| retain_only::mark_retried(record, &letter.reason));
                 batch.bytes += size(&retried.records);
                 batch.records.extend(retried.records);
                 batch.warnings.extend(retried.warning);
