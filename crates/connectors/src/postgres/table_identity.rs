@@ -20,6 +20,12 @@ const COUNTED_ROWS_MAX: u64 = 10_000;
 const EMPTIED_FACTOR: u64 = 10;
 /// A check may be lost, so it waits for neither the disk nor a standby.
 const NO_FLUSH: &str = "SET LOCAL synchronous_commit = off";
+/// A partitioned table or a view has no file of its own. Its old rows do not prove that every part has kept its rows.
+const UNDERLYING_FILES: &str = "\
+SELECT md5(string_agg(pg_relation_filenode(part)::text, ' ' ORDER BY part)) FROM ( \
+SELECT relid::oid AS part FROM pg_partition_tree(to_regclass($1)) \
+UNION SELECT refobjid FROM pg_depend JOIN pg_rewrite r ON r.oid = objid WHERE ev_class = to_regclass($1) \
+AND classid = 'pg_rewrite'::regclass AND refclassid = 'pg_class'::regclass) parts WHERE part <> to_regclass($1)";
 const RECOUNT_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The row of a status table in the position table.
@@ -43,7 +49,7 @@ impl Identity {
         let sql = format!(
             "SELECT jsonb_build_object('started', started, 'oid', oid::text, 'file', relfilenode::text, \
              'horizon', pg_snapshot_xmin(pg_current_snapshot())::xid::text, \
-             'table', concat_ws(' ', oid, CASE relpersistence WHEN 'u' THEN started END), \
+             'table', concat_ws(' ', oid, CASE relpersistence WHEN 'u' THEN started END, ({UNDERLYING_FILES})), \
              'rows', (SELECT count(*) FROM (SELECT FROM {table} LIMIT {COUNTED_ROWS_MAX}) counted)) AS identity \
              FROM pg_class, ({SERVER_START}) server WHERE oid = to_regclass($1)"
         );

@@ -6,21 +6,39 @@ use rollcall_connectors::{
     Context,
     postgres::{self, OnlineRows, TableIdentity},
 };
+use rollcall_resources::integration::PostgresSinkSettings;
 use rollcall_test_servers::PostgresOptions;
 use serde_json::json;
+
+/// Returns true if the identity has changed.
+async fn store_identity(settings: &PostgresSinkSettings) -> bool {
+    let Some(identity) = TableIdentity::if_changed(settings, context()).await.unwrap() else { return false };
+    identity.store().await.unwrap();
+    true
+}
+
+#[tokio::test]
+async fn a_truncate_below_a_partitioned_table_or_a_view_changes_its_identity() {
+    let Some(target) = Target::start(&PostgresOptions::default()) else { return };
+    target.sql(
+        "CREATE TABLE parts (n int PRIMARY KEY, online boolean) PARTITION BY LIST (n);
+         CREATE TABLE part PARTITION OF parts FOR VALUES IN (0); CREATE TABLE rest PARTITION OF parts DEFAULT;
+         CREATE VIEW viewed AS TABLE part; INSERT INTO parts VALUES (0), (1)",
+    );
+    for table in ["parts", "viewed"] {
+        let settings = target.settings(table, json!({"upsert_key": ["n"], "online_column": "online"}));
+        assert_eq!([store_identity(&settings).await, store_identity(&settings).await], [true, false], "{table}");
+        target.sql("TRUNCATE part; INSERT INTO part VALUES (0)");
+        assert!(store_identity(&settings).await, "{table}");
+    }
+}
 
 #[tokio::test]
 async fn only_a_loss_of_rows_changes_the_identity_of_a_table() {
     let Some(mut target) = Target::start(&PostgresOptions::default()) else { return };
     target.sql("CREATE TABLE status (n int PRIMARY KEY, online boolean)");
     let settings = target.settings("status", json!({"upsert_key": ["n"], "online_column": "online"}));
-    let needs_load = async || match TableIdentity::if_changed(&settings, context()).await.unwrap() {
-        Some(identity) => {
-            identity.store().await.unwrap();
-            true
-        }
-        None => false,
-    };
+    let needs_load = async || store_identity(&settings).await;
     let batch = numbers(0..3);
     let new_leader = |removed_before| {
         let mut sink = postgres::sink(&settings, context());
