@@ -20,8 +20,11 @@ use rustls::{
 };
 use std::{fs::File, io::Read as _, path::Path, sync::Arc};
 use verifier::Verifier;
+use version_one::VersionOne;
 
 const CA_FILE_BYTES_MAX: u64 = 4 << 20;
+const VERSION_ONE_CLIENT: &str =
+    "the certificate is X.509 version 1; issue it again with an extension, such as basicConstraints=CA:FALSE";
 
 /// The input that is invalid, and why. The text never quotes a key.
 #[derive(Debug, thiserror::Error)]
@@ -127,6 +130,9 @@ impl ClientTls {
         let key_der = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| TlsError::Key("expected a PKCS #8, PKCS #1 or SEC 1 private key".to_owned()))?;
         let chain = Certificates::parse(chain).map_err(|error| TlsError::Certificate(error.to_string()))?;
+        if chain.der.first().is_some_and(|own| VersionOne::parse(own).is_some()) {
+            return Err(TlsError::Certificate(VERSION_ONE_CLIENT.to_owned()));
+        }
         let config =
             builder.with_client_auth_cert(chain.der, key_der).map_err(|error| TlsError::Key(error.to_string()))?;
         Ok(ClientTls { config, verifier, authorities, identity: Some(ClientIdentity { chain: chain.pem, key }) })

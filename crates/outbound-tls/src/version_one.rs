@@ -69,6 +69,13 @@ mod tests {
     use std::time::Duration;
 
     #[test]
+    fn a_client_certificate_is_rejected_by_its_version() {
+        let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        let identity = (include_bytes!("version_one_test.pem").as_slice(), key.as_bytes());
+        assert!(ClientTls::new(None, Some(identity)).is_err_and(|error| error.to_string().contains("version 1")));
+    }
+
+    #[test]
     fn the_issuer_and_the_validity_are_checked() {
         // The server's certificate, its authority, and another one with the same name.
         let pem: Vec<_> = include_str!("version_one_test.pem").split_inclusive("END CERTIFICATE-----").collect();

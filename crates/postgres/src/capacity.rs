@@ -13,7 +13,7 @@ SELECT pg_backend_pid() AS pid, * FROM (SELECT current_setting('max_connections'
 UNION ALL SELECT datconnlimit, (SELECT count(*) FROM sessions WHERE datid = oid) FROM pg_database \
  WHERE datname = current_database() \
 UNION ALL SELECT rolconnlimit, (SELECT count(*) FROM sessions WHERE usesysid = oid) FROM pg_roles \
- WHERE rolname = session_user) limits WHERE allowed > 0";
+ WHERE rolname = session_user AND NOT rolsuper) limits WHERE allowed > 0";
 
 /// The percentages of a limit that pools leave free. Only the first hundred connections of a limit count.
 const FREE_PERCENT_SINKS: isize = 40;

@@ -139,6 +139,7 @@ impl DatabaseUrl {
             ("ssl", "true" | "require") | ("sslrootcert", "system") => {
                 self.ssl_mode = self.ssl_mode.or(Some(SslMode::VerifyFull))
             }
+            ("sslrootcert" | "sslcert" | "sslkey", "") => {}
             ("sslrootcert", path) => self.tls_files[0] = Some(path.to_owned()),
             ("sslcert", path) => self.tls_files[1] = Some(path.to_owned()),
             ("sslkey", path) => self.tls_files[2] = Some(path.to_owned()),

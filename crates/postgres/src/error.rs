@@ -52,7 +52,10 @@ pub struct ServerError {
 impl ServerError {
     /// PgBouncer has one code for all its errors.
     pub(crate) fn is_connection_limit(&self) -> bool {
-        self.code == "53300" || self.message.starts_with("no more connections allowed")
+        self.code == "53300"
+            || ["no more connections allowed", "client connections exceeded"]
+                .iter()
+                .any(|text| self.message.starts_with(text))
     }
 
     /// `is_binding` is true if the statement has not started to run.
