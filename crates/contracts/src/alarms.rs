@@ -39,10 +39,14 @@ pub enum AlarmKind {
     DiskAlmostFull,
     CertificateExpiring,
     LoginsFailing,
+    MessagesLost,
+    RetainedFilling,
+    SinkDiscardingValues,
+    StatusTableDiverged,
 }
 
 impl AlarmKind {
-    pub const ALL: [AlarmKind; 31] = [
+    pub const ALL: [AlarmKind; 35] = [
         AlarmKind::Starting,
         AlarmKind::Joining,
         AlarmKind::Paused,
@@ -74,6 +78,10 @@ impl AlarmKind {
         AlarmKind::DiskAlmostFull,
         AlarmKind::CertificateExpiring,
         AlarmKind::LoginsFailing,
+        AlarmKind::MessagesLost,
+        AlarmKind::RetainedFilling,
+        AlarmKind::SinkDiscardingValues,
+        AlarmKind::StatusTableDiverged,
     ];
 
     /// Returns the stable name used in the API, events and metrics.
@@ -111,6 +119,10 @@ impl AlarmKind {
             AlarmKind::DiskAlmostFull => "disk_almost_full",
             AlarmKind::CertificateExpiring => "certificate_expiring",
             AlarmKind::LoginsFailing => "logins_failing",
+            AlarmKind::MessagesLost => "messages_lost",
+            AlarmKind::RetainedFilling => "retained_filling",
+            AlarmKind::SinkDiscardingValues => "sink_discarding_values",
+            AlarmKind::StatusTableDiverged => "status_table_diverged",
         }
     }
 
@@ -138,6 +150,10 @@ impl AlarmKind {
                 | K::EventExportStalled
                 | K::DiskAlmostFull
                 | K::CertificateExpiring
+                | K::MessagesLost
+                | K::RetainedFilling
+                | K::SinkDiscardingValues
+                | K::StatusTableDiverged
         )
     }
 
@@ -155,6 +171,8 @@ impl AlarmKind {
                 | K::SourceFailing
                 | K::SourceDropping
                 | K::SourceDeadLetters
+                | K::SinkDiscardingValues
+                | K::StatusTableDiverged
         )
     }
 
