@@ -8,17 +8,17 @@ pub const FORMAT_VERSION: u8 = 1;
 pub const FEED_FORMAT_VERSION: u8 = 2;
 /// The newest version of partition snapshots, which include the feed. Each snapshot is written with the oldest version
 /// that can represent it, but at least [`FEED_FORMAT_VERSION`].
-pub const PARTITION_FORMAT_VERSION: u8 = 8;
+pub const PARTITION_FORMAT_VERSION: u8 = 9;
 /// The newest version of partition commands, their batches and their outcomes. Each is written with the oldest version
 /// that can represent it ([`rollcall_presence::PartitionCommand::format_version`]), so the original commands keep
 /// version 1.
-pub const COMMAND_FORMAT_VERSION: u8 = 8;
+pub const COMMAND_FORMAT_VERSION: u8 = 9;
 /// The version of partition entries, outcomes and snapshots that refer to a backup. An older release must reject them:
 /// it would otherwise ignore the backup data and diverge from the other replicas.
 pub const BACKUP_FORMAT_VERSION: u8 = 3;
 /// The newest version of the cluster group's commands, outcomes and snapshots. Each is written with the oldest version
 /// that can represent it.
-pub const CLUSTER_FORMAT_VERSION: u8 = 8;
+pub const CLUSTER_FORMAT_VERSION: u8 = 9;
 /// The version of a snapshot of the cluster group that holds access rules but no backup.
 pub const ACCESS_FORMAT_VERSION: u8 = 2;
 

@@ -7,13 +7,13 @@
 use crate::{
     config::{PROPOSE_ATTEMPT_TIMEOUT, RETRY_DELAY},
     groups::{Groups, term_check},
-    payload::{CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
+    payload::{CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION},
     writes::cluster_client::ClusterClient,
 };
 use futures_util::future::join_all;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, Member};
 use rollcall_types::{Incarnation, NodeId};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How long a change of storage format waits for the response of a member that has never served clients. Such a member
@@ -24,7 +24,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The format versions that need the agreement of all members, in the order of adoption.
-const VERSIONS: [u8; 3] = [INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION, CLUSTER_FORMAT_VERSION];
+const VERSIONS: RangeInclusive<u8> = INBOX_FORMAT_VERSION..=CLUSTER_FORMAT_VERSION;
 
 /// The reason why a format could not be adopted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
