@@ -1,6 +1,7 @@
 //! Publish and subscribe permission checks, built on the `Admission` trait.
 
 use crate::client_session::SessionIdentity;
+pub(crate) use rollcall_cluster::target_client;
 use rollcall_contracts::{Account, Admission, PermissionRequest};
 use rollcall_inbox::SessionView;
 use rollcall_routing::split_shared;
@@ -10,16 +11,6 @@ use std::net::IpAddr;
 /// Topic roots that clients may not publish to: the broker's own topics, and `$share`, which no subscription can match
 /// (MQTT 5.0, 4.8.2).
 const RESERVED_ROOTS: [&str; 4] = ["$events", "$rollcall-alerts", "$SYS", "$share"];
-
-/// The topic level that marks a point-to-point message.
-const P2P_LEVEL: &str = "/p2p/";
-
-/// Returns the client id in a point-to-point topic: everything after the `p2p` level, including slashes.
-pub(crate) fn target_client(topic: &str) -> Option<&str> {
-    let (first, rest) = topic.split_at(topic.bytes().position(|byte| byte == b'/')?);
-    let client = rest.strip_prefix(P2P_LEVEL)?;
-    (!first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
-}
 
 /// Returns true if the topic is a reserved root or lies below one.
 pub(crate) fn is_reserved(topic: &str) -> bool {
@@ -84,15 +75,6 @@ mod tests {
         }
         for free in ["events", "$eventsx", "$SYSTEM/x", "$shared/x", "a/$SYS/x", "$sys/x", "/$SYS"] {
             assert!(!is_reserved(free), "{free}");
-        }
-    }
-
-    #[test]
-    fn only_topics_of_the_form_first_p2p_client_name_a_client() {
-        assert_eq!(target_client("a/p2p/client"), Some("client"));
-        assert_eq!(target_client("a/p2p/c/with/slashes"), Some("c/with/slashes"));
-        for other in ["a/p2p", "a/p2p/", "/p2p/c", "p2p/c", "a/b/p2p/c", "a/P2P/c", "$x/p2p/c", "a"] {
-            assert_eq!(target_client(other), None, "{other}");
         }
     }
 }

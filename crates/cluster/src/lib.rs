@@ -81,7 +81,7 @@ pub use policy::{
     BlockKind, BlockRule, CertificateFields, CompiledBlockRules, CompiledPolicies, CredentialRules, DEFAULT_POLICY,
     DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, MessageChanges, Modifier, Network, Policy, PolicyError,
     ProposedPolicies, PublishProbe, RESERVED_TOPICS, RetainCondition, UnreachablePolicy, has_mosquitto_variable,
-    unreachable_policies,
+    names_point_to_point, target_client, unreachable_policies,
 };
 pub use redundancy::MissingRedundancy;
 pub use rejoin::{RejoinRejection, RejoinRequest};

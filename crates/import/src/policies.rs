@@ -1,13 +1,14 @@
 //! Builds a policy set, and converts topic filters into policy resources without widening an allow rule.
 
 use crate::{Location, PolicySet, Report};
-use rollcall_cluster::{Action, Effect, POLICIES_MAX_FORMAT_7, Policy};
+use rollcall_cluster::{Action, Effect, POLICIES_MAX_FORMAT_7, Policy, names_point_to_point};
 
 /// The `username` of a policy for clients without credentials.
 pub(crate) const ANONYMOUS: &str = "${Anonymous}";
 pub(crate) const PUB_SUB: &[Action] = &[Action::Pub, Action::Sub];
 /// `#` alone does not cover `$SYS/`.
 pub(crate) const ALL_TOPICS: [&str; 2] = ["#", "$SYS/#"];
+const POINT_TO_POINT: &str = "+/p2p/+/#";
 const RESOURCES_PER_POLICY_MAX: usize = 100;
 
 /// Pairs of another broker's placeholder and the policy variable that replaces it.
@@ -102,10 +103,24 @@ pub(crate) fn report_missing_user(name: &str, at: &Location, report: &mut Report
     report.differs(at, format!("the user {name:?} is not imported, but any later user of that name gets these rights"));
 }
 
+/// Narrows a resource to the point-to-point topics that it can match.
+fn point_to_point_part(resource: &str) -> Option<String> {
+    match resource.splitn(3, '/').collect::<Vec<_>>()[..] {
+        ["#"] => Some(POINT_TO_POINT.to_owned()),
+        [first, "#"] => Some(format!("{first}/p2p/+/#")),
+        [first, second, client] if matches!(second, "+" | "p2p") || second.contains("${") => {
+            Some(format!("{first}/p2p/{}", if client == "#" { "+/#" } else { client }))
+        }
+        _ => None,
+    }
+}
+
 /// Collects policies in evaluation order.
 #[derive(Default)]
 pub(crate) struct PolicyList {
     policies: Vec<Policy>,
+    /// The position of the policy that denies point-to-point messages.
+    point_to_point: Option<usize>,
 }
 
 impl PolicyList {
@@ -126,14 +141,41 @@ impl PolicyList {
     /// Denies point-to-point messages, which would reach a client that the imported rules do not let read them. Call it
     /// before any policy that allows publishing.
     pub(crate) fn deny_point_to_point(&mut self, at: &Location, report: &mut Report) {
-        self.push(policy(Effect::Deny, &[Action::Pub], None, &["+/p2p/+/#"]));
-        let reason = "publishing to +/p2p/+/# is denied, because Rollcall delivers such a message to the named client \
-                      without a read permission";
+        self.push(policy(Effect::Deny, &[Action::Pub], None, &[POINT_TO_POINT]));
+        self.point_to_point = Some(self.policies.len() - 1);
+        let reason = "publishing to +/p2p/+/# is denied unless a rule names the level p2p, because Rollcall delivers \
+                      such a message to the named client without a read permission";
         report.differs(at, reason);
     }
 
+    /// Repeats the rules that name `p2p` before the policy that denies it, with the deny rules that precede them.
+    fn allow_named_point_to_point(&mut self) {
+        let Some(position) = self.point_to_point else { return };
+        let mut named = Vec::new();
+        for (index, one) in self.policies.iter().enumerate().skip(position) {
+            // The resources of later deny rules may have been merged into the policy at `position`.
+            let own = one.resources.iter().map(String::as_str).skip(usize::from(index == position));
+            let resources: Vec<String> = own
+                .chain(one.resources.is_empty().then_some("#"))
+                .filter(|resource| one.effect == Effect::Deny || names_point_to_point(resource))
+                .filter_map(point_to_point_part)
+                .collect();
+            if one.actions.contains(&Action::Pub) && !resources.is_empty() {
+                named.push(Policy { actions: vec![Action::Pub], resources, ..one.clone() });
+            }
+        }
+        named.truncate(named.iter().rposition(|one| one.effect == Effect::Allow).map_or(0, |last| last + 1));
+        self.policies.splice(position..position, named);
+    }
+
     /// Names the policies and appends the one that denies everything else.
-    pub(crate) fn finish(self, prefix: &'static str, at: Location, report: &mut Report) -> Result<PolicySet, String> {
+    pub(crate) fn finish(
+        mut self,
+        prefix: &'static str,
+        at: Location,
+        report: &mut Report,
+    ) -> Result<PolicySet, String> {
+        self.allow_named_point_to_point();
         let numbered = (1..).zip(self.policies).map(|(n, policy)| Policy { name: format!("{prefix}{n}"), ..policy });
         let name = format!("{prefix}deny-rest");
         report.differs(

@@ -1,6 +1,10 @@
 //! Explains a denial to an operator: what the client tried, and which rule or limit denied it.
 
-use crate::{connection::Connection, permissions::is_reserved, record_fields::truncated};
+use crate::{
+    connection::Connection,
+    permissions::{is_reserved, target_client},
+    record_fields::truncated,
+};
 use rollcall_contracts::{Account, Admission, Explanation, PermissionRequest, RefusalDetail, RefusedAction};
 use rollcall_routing::split_shared;
 use rollcall_types::{Message, Subscription};
@@ -78,7 +82,10 @@ impl<'a> Requester<'a> {
         let request = PermissionRequest::publish(self.client_id, topic, self.source);
         let request = PermissionRequest { qos: *qos, retain: *retain, payload_bytes: message.payload.len(), ..request };
         let (explanation, from) = self.explain(&request);
-        let why = format!("not authorized: {} {attempt} {:?}{from}", verdict(&explanation), truncated(topic));
+        let mut why = format!("not authorized: {} {attempt} {:?}{from}", verdict(&explanation), truncated(topic));
+        if self.account.own_rules.is_some() && target_client(topic).is_some() {
+            why.push_str("; an ACL allows a point-to-point message only with a rule that names the level p2p");
+        }
         with_rule(Denial::new(action, code, Some(topic), why), explanation)
     }
 

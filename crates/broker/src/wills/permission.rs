@@ -9,7 +9,7 @@ use crate::{
     },
     metrics::DropReason,
     modifiers::Modifiers,
-    permissions::Permissions,
+    permissions::{Permissions, target_client},
     wills::Wills,
 };
 use rollcall_cluster::{CredentialRules, DecidedBy};
@@ -82,7 +82,8 @@ impl Wills {
                 (account.superuser, is_revoked) = (is_allowed, !is_allowed);
             }
             // An empty list keeps the default policy from allowing the will.
-            account.own_rules = if falls_through { None } else { CredentialRules::compile(&[]).ok().map(Arc::new) };
+            let default_applies = falls_through && target_client(&message.topic).is_none();
+            account.own_rules = if default_applies { None } else { CredentialRules::compile(&[]).ok().map(Arc::new) };
         }
         let identity = SessionIdentity { account: Arc::new(account), source };
         let owner = WillOwner {

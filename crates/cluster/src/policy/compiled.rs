@@ -166,7 +166,9 @@ impl CompiledPolicies {
         match first.and_then(|place| self.rules.get(place)) {
             Some(rule) if rule.is_default => evaluate_default_policy(request, topic),
             Some(rule) => decision(rule, DecidedBy::Policy),
-            None if is_explicit_only => Decision { allowed: false, by: DecidedBy::Default, rule: None },
+            None if is_explicit_only || needs_explicit_rule(request) => {
+                Decision { allowed: false, by: DecidedBy::Default, rule: None }
+            }
             None => self.default_decision(),
         }
     }
@@ -176,8 +178,14 @@ impl CompiledPolicies {
     }
 }
 
+/// An ACL that denies a device's topics and leaves the rest to the default must still protect that device.
+fn needs_explicit_rule(request: &AccessRequest<'_>) -> bool {
+    request.credential_rules.is_some() && request.is_point_to_point()
+}
+
 fn evaluate_default_policy<'p>(request: &AccessRequest<'p>, topic: &str) -> Decision<'p> {
-    if request.credential_rules.is_some_and(|own| !own.falls_through()) && request.action != Action::Connect {
+    let is_allow_list = request.credential_rules.is_some_and(|own| !own.falls_through());
+    if (is_allow_list && request.action != Action::Connect) || needs_explicit_rule(request) {
         return Decision { allowed: false, by: DecidedBy::Default, rule: None };
     }
     let allowed = request.action == Action::Connect || !is_reserved(topic) || request.role >= Role::Viewer;

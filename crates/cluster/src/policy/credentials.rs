@@ -23,7 +23,7 @@ impl CredentialRules {
     ///
     /// Returns the first error. The caller must then reject the credentials instead of ignoring the invalid rule.
     pub fn compile(policies: &[Policy]) -> Result<Self, PolicyError> {
-        let rules = policies.iter().map(Rule::compile_with_literals).collect::<Result<_, _>>()?;
+        let rules = policies.iter().map(Rule::compile_foreign).collect::<Result<_, _>>()?;
         let subscription_policies =
             policies.iter().filter(|policy| policy.actions.contains(&Action::Sub)).cloned().collect();
         Ok(CredentialRules {

@@ -11,6 +11,7 @@ mod credentials;
 mod index;
 mod modifier;
 mod network;
+mod point_to_point;
 mod proposed;
 mod request;
 mod rule;
@@ -21,6 +22,7 @@ pub use compiled::{AnonymousAccess, CompiledPolicies, DEFAULT_POLICY, DecidedBy,
 pub use credentials::{AclClaim, CredentialRules};
 pub use modifier::{MessageChanges, Modifier};
 pub use network::Network;
+pub use point_to_point::{names_point_to_point, target_client};
 pub use proposed::{ProposedPolicies, PublishProbe};
 pub use request::AccessRequest;
 pub use rollcall_expression::{CertificateFields, MOSQUITTO_VARIABLE_HINT, has_mosquitto_variable};

@@ -1,6 +1,6 @@
 //! The input to an authorization check.
 
-use super::{Action, CertificateFields, CredentialRules};
+use super::{Action, CertificateFields, CredentialRules, target_client};
 use crate::Role;
 use rollcall_types::QoS;
 use std::net::IpAddr;
@@ -28,4 +28,10 @@ pub struct AccessRequest<'a> {
     pub superuser: bool,
     pub credential_rules: Option<&'a CredentialRules>,
     pub certificate: Option<&'a CertificateFields>,
+}
+
+impl AccessRequest<'_> {
+    pub(super) fn is_point_to_point(&self) -> bool {
+        self.action == Action::Pub && target_client(self.resource).is_some()
+    }
 }

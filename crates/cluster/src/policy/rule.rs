@@ -1,6 +1,7 @@
 //! A single compiled policy and its matching logic.
 
 use super::network::Network;
+use super::point_to_point::{names_point_to_point, policy_covers_point_to_point};
 use super::request::AccessRequest;
 use super::{Action, Effect, PATTERN_BYTES_MAX, Policy, PolicyError, RESOURCES_MAX, RetainCondition};
 use rollcall_expression::{ClientInfo, TextPattern, TopicPattern};
@@ -25,6 +26,8 @@ pub(super) struct Rule {
     retain: RetainCondition,
     /// The topic patterns that the rule applies to. A rule without patterns and literals matches every topic.
     pub(super) resources: Vec<TopicPattern>,
+    /// The positions of the resources that can allow a point-to-point message, as a bit set.
+    point_to_point: u128,
     /// Topics and filters that must match exactly. Only the rules of credentials have them.
     literals: Vec<String>,
 }
@@ -60,19 +63,24 @@ impl Rule {
             qos,
             retain: policy.retain,
             resources: policy.resources.iter().map(|r| TopicPattern::parse(r)).collect::<Result<_, _>>()?,
+            point_to_point: positions(policy, policy_covers_point_to_point),
             literals: Vec::new(),
         })
     }
 
-    /// Like [`Rule::compile`], but also understands [`LITERAL_PREFIX`].
-    pub(super) fn compile_with_literals(policy: &Policy) -> Result<Self, PolicyError> {
+    /// Like [`Rule::compile`], for a rule in another broker's format.
+    pub(super) fn compile_foreign(policy: &Policy) -> Result<Self, PolicyError> {
         if policy.resources.len() > RESOURCES_MAX {
             return Err(PolicyError::TooManyResources);
         }
         let literals = policy.resources.iter().filter_map(|topic| topic.strip_prefix(LITERAL_PREFIX));
         let mut patterns = policy.clone();
         patterns.resources.retain(|topic| !topic.starts_with(LITERAL_PREFIX));
-        Ok(Rule { literals: literals.map(str::to_owned).collect(), ..Rule::compile(&patterns)? })
+        Ok(Rule {
+            literals: literals.map(str::to_owned).collect(),
+            point_to_point: positions(&patterns, names_point_to_point),
+            ..Rule::compile(&patterns)?
+        })
     }
 
     pub(super) fn deny_all(policy: &Policy) -> Self {
@@ -88,6 +96,7 @@ impl Rule {
             qos: [true; 3],
             retain: RetainCondition::Both,
             resources: Vec::new(),
+            point_to_point: 0,
             literals: Vec::new(),
         }
     }
@@ -101,8 +110,11 @@ impl Rule {
     }
 
     fn matches_message(&self, request: &AccessRequest<'_>, topic: &str, values: ClientInfo<'_>) -> bool {
-        let for_topic = |pattern: &TopicPattern| match self.effect {
-            Effect::Allow => pattern.covers(topic, values),
+        let for_topic = |(position, pattern): (usize, &TopicPattern)| match self.effect {
+            Effect::Allow => {
+                pattern.covers(topic, values)
+                    && (self.point_to_point & (1 << position) != 0 || !request.is_point_to_point())
+            }
             Effect::Deny => pattern.overlaps(topic, values),
         };
         self.qos[request.qos as usize]
@@ -111,7 +123,9 @@ impl Rule {
                 [] if self.literals.is_empty() => {
                     self.is_default || self.effect == Effect::Deny || !topic.starts_with('$')
                 }
-                patterns => patterns.iter().any(for_topic) || self.literals.iter().any(|literal| literal == topic),
+                patterns => {
+                    patterns.iter().enumerate().any(for_topic) || self.literals.iter().any(|literal| literal == topic)
+                }
             }
     }
 
@@ -125,6 +139,11 @@ impl Rule {
             && self.network.is_none_or(|network| network.contains(ip))
             && (self.effect == Effect::Allow || self.client_id.as_ref().is_none_or(TextPattern::matches_everything))
     }
+}
+
+fn positions(policy: &Policy, selects: fn(&str) -> bool) -> u128 {
+    const { assert!(RESOURCES_MAX <= u128::BITS as usize) };
+    policy.resources.iter().rfold(0, |bits, resource| (bits << 1) | u128::from(selects(resource)))
 }
 
 fn action_flags(policy: &Policy) -> [bool; 3] {

@@ -242,3 +242,29 @@ fn rules_that_fall_through_leave_other_topics_to_the_policies() {
         }
     }
 }
+
+#[test]
+fn an_acl_allows_point_to_point_messages_only_if_it_names_them() {
+    let acl = CredentialRules::compile(&[rule("own", Effect::Allow, &[Action::Pub], &["a/#", "a/p2p/lamp", "+/+/+"])]);
+    let acl = acl.unwrap().with_fall_through();
+    let grant = rule("grant", Effect::Allow, &[Action::Pub], &["a/#"]);
+    for (list, is_granted) in [(Vec::new(), false), (vec![Policy::end_of_list()], false), (vec![grant], true)] {
+        let policies = CompiledPolicies::new(&list, Effect::Allow);
+        let allows = |topic| {
+            policies.decide(&AccessRequest { credential_rules: Some(&acl), ..request(Action::Pub, topic) }).allowed
+        };
+        assert_eq!(["a/p2p", "a/p2p/lamp", "a/p2p/lock", "b/p2p/lock"].map(allows), [true, true, is_granted, false]);
+    }
+}
+
+#[test]
+fn the_level_p2p_cannot_come_from_a_variable() {
+    let own = rule("own", Effect::Allow, &[Action::Pub], &["trucks/${ClientId}/#"]);
+    let policies = CompiledPolicies::new(&[own], Effect::Deny);
+    for (id, topic, allowed) in
+        [("p2p", "trucks/p2p/a", false), ("p2p/a", "trucks/p2p/a", false), ("b", "trucks/b/a", true)]
+    {
+        let decision = policies.decide(&AccessRequest { client_id: Some(id), ..request(Action::Pub, topic) });
+        assert_eq!(decision.allowed, allowed, "{id}");
+    }
+}
