@@ -35,6 +35,8 @@ pub struct AdmissionConfig {
     pub scram: bool,
     /// Rejects a claim while a different user holds the client id.
     pub bind_account: bool,
+    /// Whether only a device token may use a client id whose identity has keys.
+    pub identities_reserve_client_ids: bool,
     pub bind_client_id: ClientIdBinding,
 }
 
@@ -78,6 +80,7 @@ impl Default for AdmissionConfig {
             password_verifiers: false,
             scram: false,
             bind_account: true,
+            identities_reserve_client_ids: false,
             bind_client_id: ClientIdBinding::Unrestricted,
         }
     }

@@ -55,7 +55,10 @@ impl Authenticator for DeviceSecret {
         let Some(identity) = self.identities.get(&client_id).await.map_err(|_| AuthenticatorUnavailable)? else {
             return Ok(presented.refuse("no device identity has this client id"));
         };
-        if ![&identity.primary_key, &identity.secondary_key].iter().any(|key| token.is_signed_with(key.reveal())) {
+        if !identity.has_keys() {
+            return Ok(presented.refuse("the device identity has no keys"));
+        }
+        if !identity.keys().any(|key| token.is_signed_with(key)) {
             return Ok(presented.refuse("the token's signature matches neither key of the device identity"));
         }
         if !identity.enabled {

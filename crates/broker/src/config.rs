@@ -29,8 +29,6 @@ pub struct BrokerConfig {
     pub queue_qos_0: bool,
     /// Whether non-shared subscriptions are granted without a permission check, and each message is checked instead.
     pub filter_at_delivery: bool,
-    /// Whether only a device token can log in with a client id that has a device identity.
-    pub identities_reserve_client_ids: bool,
     /// Maximum total bytes queued on this node for offline or slow clients, enforced like `client_queue_messages`.
     pub queue_memory_bytes: usize,
     /// Maximum publish rate per client; 0 means no limit.
@@ -83,7 +81,6 @@ impl Default for BrokerConfig {
             queue_policy: QueuePolicy::DropNewest,
             queue_qos_0: false,
             filter_at_delivery: false,
-            identities_reserve_client_ids: false,
             queue_memory_bytes: usize::MAX,
             client_messages_per_second: 0,
             client_filters: 0,

@@ -34,6 +34,7 @@ pub use access::authenticator::{
     HashComparison, PasswordHashing, PresentedCredentials, RejectionReason,
 };
 pub use access::certificate::{ClientCertificate, FINGERPRINT_BYTES};
+pub use access::client_id::{ClientIdDenial, ClientIdRules, ClientIdUsage};
 pub use access::control::{AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken};
 pub use access::device_registry::{CertificateOutcome, DeviceRegistry, certificate_id};
 pub use access::enhanced::{AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator};

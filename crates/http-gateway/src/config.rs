@@ -65,8 +65,6 @@ pub struct GatewayConfig {
     pub queue_qos_0: bool,
     /// A bearer token that can only download and confirm backups.
     pub backup_token: Option<Arc<str>>,
-    /// Whether a caller is kept from acting as a client id that has a device identity.
-    pub identities_reserve_client_ids: bool,
     /// The cluster name. Pagination cursors are valid only in the cluster that issued them.
     pub cluster: String,
     /// Maximum number of concurrent long polls (`long_polls`); 0 means unlimited. Further polls get 503.
@@ -101,7 +99,6 @@ impl Default for GatewayConfig {
             client_id_bytes_max: CLIENT_ID_BYTES_MAX,
             queue_qos_0: false,
             backup_token: None,
-            identities_reserve_client_ids: false,
             cluster: String::new(),
             long_polls_max: 10_000,
             pending_calls_max: 10_000,

@@ -53,9 +53,17 @@ impl DeviceKey {
         }
     }
 
+    /// Returns the stored form of a missing key, which is too short for a key. The bytes must be random, because
+    /// releases before [`crate::KEYLESS_FORMAT`] would verify tokens with them.
     #[must_use]
-    pub fn reveal(&self) -> &[u8] {
-        &self.0
+    pub fn absent(random: [u8; *KEY_BYTES.start() - 1]) -> Self {
+        DeviceKey(random.into())
+    }
+
+    /// Returns `None` for [`Self::absent`].
+    #[must_use]
+    pub fn reveal(&self) -> Option<&[u8]> {
+        KEY_BYTES.contains(&self.0.len()).then_some(&self.0)
     }
 }
 
@@ -72,6 +80,16 @@ impl fmt::Debug for DeviceKey {
 }
 
 impl Identity {
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        [&self.primary_key, &self.secondary_key].into_iter().filter_map(DeviceKey::reveal)
+    }
+
+    /// An identity without keys only labels a device that logs in with other credentials.
+    #[must_use]
+    pub fn has_keys(&self) -> bool {
+        self.keys().next().is_some()
+    }
+
     /// Returns the size that counts against a partition's limit.
     #[must_use]
     pub fn bytes(&self, client_id: &str) -> usize {

@@ -80,6 +80,7 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
         auth_failures_per_minute: limits.auth_failures_per_minute,
         password_verifiers: verifier_secrets(config).is_some(),
         scram: is_scram_enabled(config),
+        identities_reserve_client_ids: identities_reserve_client_ids(config),
         bind_account: config.auth.bind_account && config.node.profile != Profile::Conformance,
         bind_client_id: match config.auth.bind_client_id {
             BindClientId::Free => ClientIdBinding::Unrestricted,
@@ -97,7 +98,6 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         admin: config.listeners.admin.map(Into::into),
         client_id_bytes_max: client_limits(config).client_id_bytes_max,
         queue_qos_0: config.limits.queue_qos0,
-        identities_reserve_client_ids: identities_reserve_client_ids(config),
         backup_token: config.auth.backup_token.as_ref().map(|token| Arc::from(token.reveal())),
         admin_tls: certificates.filter(|_| config.listeners.admin_tls),
         cluster: config.cluster.name.clone(),
@@ -162,7 +162,6 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         client_connects_per_minute: config.limits.client_connects_per_minute,
         client_takeovers_per_minute: config.limits.client_takeovers_per_minute,
         filter_at_delivery: config.auth.filter_at_delivery,
-        identities_reserve_client_ids: identities_reserve_client_ids(config),
         shared_strategy: shared_strategy(config),
         connect_concurrency: CONNECTS_PER_THREAD * mqtt_threads(config.node.profile).max(2),
         ..BrokerConfig::default()

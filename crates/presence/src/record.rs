@@ -275,6 +275,12 @@ impl Record {
         self.offline().is_some_and(|offline| now.since(offline.at) < self.session_expiry_ms())
     }
 
+    /// Returns the user that holds the client id, with a connection or a stored session.
+    #[must_use]
+    pub fn holder(&self, now: ClusterTime) -> Option<&str> {
+        (self.online() || self.has_offline_session(now)).then(|| self.username())
+    }
+
     fn session_expiry_ms(&self) -> u64 {
         u64::from(self.facts.session_expiry_s()) * MS_PER_S
     }

@@ -27,9 +27,9 @@ use crate::{
 use async_trait::async_trait;
 use rollcall_cluster::ClusterChange;
 use rollcall_contracts::{
-    Account, AccountOrigin, AuthError, AuthenticationResult, AuthenticatorUnavailable, ConnectPermission, Explanation,
-    LeaseGate, PasswordHashing, PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket,
-    ReloadedLogin, Role, SavedLogin, SourceAddress,
+    Account, AccountOrigin, AuthError, AuthenticationResult, AuthenticatorUnavailable, ClientIdRules,
+    ConnectPermission, Explanation, LeaseGate, PasswordHashing, PermissionRequest, PresentedCredentials, QuotaRefusal,
+    RateLimitedPacket, ReloadedLogin, Role, SavedLogin, SourceAddress,
 };
 use rollcall_types::ClusterTime;
 use std::sync::{
@@ -439,7 +439,10 @@ impl rollcall_contracts::Admission for Admission {
         self.packets[place].charge(1).inspect_err(|_| self.metrics.limited_packets[place].increment(1))
     }
 
-    fn bind_account(&self) -> bool {
-        self.config.bind_account && !self.config.conformance
+    fn client_id_rules(&self) -> ClientIdRules {
+        ClientIdRules {
+            bind_account: self.config.bind_account && !self.config.conformance,
+            identities_reserve: self.config.identities_reserve_client_ids,
+        }
     }
 }

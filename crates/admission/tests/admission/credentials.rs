@@ -185,7 +185,7 @@ async fn the_conformance_profile_accepts_any_credentials_or_none() {
     assert_eq!(basic(&admission, &header("who:ever")).await.unwrap().username, "who");
     assert!(admission.authenticate_basic(None, HERE).await.is_ok());
     assert_eq!(admission.password_hashes(), 0);
-    assert!(!admission.bind_account());
+    assert!(!admission.client_id_rules().bind_account);
 }
 
 #[tokio::test]

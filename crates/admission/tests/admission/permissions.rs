@@ -93,6 +93,11 @@ fn in_the_conformance_profile_policies_do_not_apply() {
 
 #[test]
 fn a_client_id_belongs_to_its_account_unless_switched_off() {
-    assert!(admission(AdmissionConfig::default()).1.bind_account());
-    assert!(!admission(AdmissionConfig { bind_account: false, ..AdmissionConfig::default() }).1.bind_account());
+    assert!(admission(AdmissionConfig::default()).1.client_id_rules().bind_account);
+    assert!(
+        !admission(AdmissionConfig { bind_account: false, ..AdmissionConfig::default() })
+            .1
+            .client_id_rules()
+            .bind_account
+    );
 }

@@ -89,6 +89,7 @@ pub struct Connector {
 struct AuthorizedConnect {
     request: ConnectRequest,
     account: Arc<Account>,
+    has_identity: bool,
     peer: SocketAddr,
     incarnation: Incarnation,
     /// The version of the access rules before the checks.
@@ -219,7 +220,7 @@ impl Connector {
         let access_version = self.admission.access_version();
         let _unregistered = self.access.logins.begin();
         let login = Box::pin(self.authorizer.admit(&request, from, proved, rejection));
-        let (account, _in_flight) = self.overload.authenticate(login).await.inspect_err(|refusal| {
+        let (account, has_identity, _in_flight) = self.overload.authenticate(login).await.inspect_err(|refusal| {
             if matches!(refusal, ConnectRefusal::Busy | ConnectRefusal::RateExceeded) {
                 self.registry.activity.record_rejected_login();
             }
@@ -230,7 +231,7 @@ impl Connector {
         {
             will.message = modified;
         }
-        let authorized = AuthorizedConnect { request, account, peer, incarnation, access_version };
+        let authorized = AuthorizedConnect { request, account, has_identity, peer, incarnation, access_version };
         let committed = Notify::new();
         // The large future is allocated only in its turn, so that a waiting CONNECT stays small.
         let claim = async {
@@ -249,7 +250,7 @@ impl Connector {
         rejection: &RejectionReason,
         committed: &Notify,
     ) -> Result<HeldClaim, ConnectRefusal> {
-        let AuthorizedConnect { request, account, peer, incarnation, access_version } = authorized;
+        let AuthorizedConnect { request, account, has_identity, peer, incarnation, access_version } = authorized;
         let turn = self.registry.acquire_connect_lock(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
         let (client_id, keep_alive_s, protocol) = (request.client_id.clone(), request.keep_alive_s, request.protocol);
@@ -273,7 +274,9 @@ impl Connector {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
         }
         let fresh = UnattachedClaim::new(&*self.store, client_id.clone(), granted.epoch, discard);
-        self.authorizer.confirm_identity((&client_id, granted.epoch), &account, rejection).await?;
+        if has_identity {
+            self.authorizer.confirm_identity((&client_id, granted.epoch), &account, rejection).await?;
+        }
         let began = granted.session.filter(|_| self.inboxes.bootstrapped_log().is_some());
         if began.is_some_and(|began| began != granted.epoch)
             && self.admission.last_deletion(&account.username).is_some()

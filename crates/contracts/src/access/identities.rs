@@ -1,5 +1,6 @@
 //! The interface to the device identities of the whole cluster.
 
+use crate::ClientIdUsage;
 use async_trait::async_trait;
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_types::{ClientId, Epoch, PartitionId};
@@ -12,12 +13,20 @@ pub const DEVICE_TOKEN_PREFIX: &str = "SharedAccessSignature ";
 #[error("a partition did not respond in time")]
 pub struct IdentitiesUnavailable;
 
-/// Reads and changes device identities from any node. `get` and `page` are linearizable.
+/// Reads and changes device identities from any node. `get`, `usage` and `page` are linearizable.
 #[async_trait]
 pub trait DeviceIdentities: Send + Sync + 'static {
     fn partitions(&self) -> u16;
 
     async fn get(&self, client_id: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable>;
+
+    async fn usage(&self, client_id: &ClientId) -> Result<ClientIdUsage, IdentitiesUnavailable>;
+
+    /// Like [`Self::get`], but cheap enough for every login. It can miss a change that this node has not applied yet,
+    /// but never reports an enabled identity as disabled.
+    async fn get_before_claim(&self, client_id: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable> {
+        self.get(client_id).await
+    }
 
     /// Returns the identity as of the client's claim with this epoch, or as of a later time. This can be cheaper than
     /// [`Self::get`].

@@ -3,6 +3,7 @@
 pub(crate) mod account;
 pub(crate) mod authenticator;
 pub(crate) mod certificate;
+pub(crate) mod client_id;
 pub(crate) mod control;
 pub(crate) mod device_registry;
 pub(crate) mod enhanced;
@@ -10,7 +11,9 @@ pub(crate) mod identities;
 pub(crate) mod refresh;
 pub(crate) mod refusals;
 
-use crate::{Account, AccountOrigin, AuthenticatorUnavailable, PresentedCredentials, ReloadedLogin, SavedLogin};
+use crate::{
+    Account, AccountOrigin, AuthenticatorUnavailable, ClientIdRules, PresentedCredentials, ReloadedLogin, SavedLogin,
+};
 use async_trait::async_trait;
 use rollcall_cluster::{Action, Policy};
 use rollcall_types::{ClusterTime, QoS};
@@ -275,6 +278,6 @@ pub trait Admission: Send + Sync + 'static {
     /// Charges one packet to the rate limit of its type. Never blocks.
     fn admit(&self, packet: RateLimitedPacket) -> Result<(), QuotaRefusal>;
 
-    /// Returns true if a claim or takeover must be refused when another user holds the client id.
-    fn bind_account(&self) -> bool;
+    /// Returns the rules for a client id that another user or a device identity has.
+    fn client_id_rules(&self) -> ClientIdRules;
 }

@@ -6,7 +6,8 @@ use crate::{
     in_runtime::InRuntime,
     metrics::LIMITED_TOTAL,
     request::{
-        authentication::{authenticate_user, source_address},
+        acting_client,
+        authentication::authenticate_user,
         body,
         client_id_path::parse_client_id,
         parameters::{BadParameter, Parameters},
@@ -16,7 +17,7 @@ use crate::{
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model::KeepAliveChanged;
-use rollcall_contracts::{ConnectPermission, Role};
+use rollcall_contracts::Role;
 use std::{ops::RangeInclusive, pin::pin};
 
 /// Allowed keep-alive values, in seconds.
@@ -49,12 +50,9 @@ impl Worker {
             return Err(BadParameter::Invalid("interval exceeds keep_alive_max_s").into());
         }
         if account.role < Role::Operator {
-            let permission =
-                self.deps.admission.may_connect(&account, Some(client_id.as_str()), source_address(request));
-            if permission != ConnectPermission::Allowed {
-                return Err(Problem::FORBIDDEN_KEEP_ALIVE);
-            }
-            self.check_not_reserved(&client_id).await?;
+            acting_client::check_policies(&self.deps, request, &account, &client_id)
+                .map_err(|_| Problem::FORBIDDEN_KEEP_ALIVE)?;
+            acting_client::check_usage(&self.deps, self.deps.admission.client_id_rules(), &account, &client_id).await?;
         }
         let _permit = self.write_limits.keep_alive_permits.try_acquire().ok_or(Problem::TOO_MANY_KEEP_ALIVES)?;
         self.deps.admission.charge(1)?;

@@ -8,6 +8,7 @@ use crate::{
     metrics::LIMITED_TOTAL,
     permits::Permit,
     request::{
+        acting_client,
         authentication::{self, certificate_client_id, source_address},
         body,
         client_id_path::{BadClientId, percent_decoded},
@@ -54,7 +55,7 @@ impl Worker {
         };
         let (payload, _permit) = self.read_payload(request).await?;
         let PublishHead { publisher, topic, parameters } = announced;
-        self.check_not_reserved(&publisher.client_id).await?;
+        acting_client::authorize(&self.deps, request, &publisher.account, &publisher.client_id).await?;
         let PublishParameters { qos, retain, properties, .. } = parameters;
         let message = Message { topic, payload, qos, retain, properties };
         validate_size(&message, self.write_limits.publish)?;
@@ -92,7 +93,7 @@ impl Worker {
         Ok(PublishHead { publisher, topic, parameters })
     }
 
-    /// Chooses the client id for policies, and checks that the user may connect with it.
+    /// Chooses the client id for policies, and checks that they let the user connect with it.
     pub(super) fn publisher(
         &self,
         request: &Request,
@@ -106,7 +107,7 @@ impl Worker {
                 own.map_or_else(|| ClientId::new(&default_client_id(request)), Ok).map_err(|_| BadClientId::TooLong)?
             }
         };
-        self.check_connect_permission(&account, &client_id, request)?;
+        acting_client::check_policies(&self.deps, request, &account, &client_id)?;
         Ok(HttpPublisher { account, client_id, source: source_address(request), message_id: new_message_id() })
     }
 }

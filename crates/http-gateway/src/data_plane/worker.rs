@@ -11,10 +11,9 @@ use crate::{
     data_plane::status_batcher::StatusBatcher,
     error_response::{Problem, options},
     events::{
-        access::{check_alert_access, check_presence_access, may_read_all},
+        access::{check_alert_access, check_presence_access, check_read_all_access},
         streams::StreamPool,
     },
-    in_runtime::InRuntime,
     metrics::{RequestMetrics, StatusMetrics},
     permits::Permits,
     request::{
@@ -30,7 +29,7 @@ use actix_http::{ConnectionType, Method, Request, Response};
 use actix_web::dev::{Service, ServiceFactory};
 use bytes::Bytes;
 use rollcall_cluster::Network;
-use rollcall_contracts::{Account, ConnectPermission, StatusError, trace};
+use rollcall_contracts::{Account, StatusError, trace};
 use rollcall_types::ClientId;
 use std::{
     cell::OnceCell,
@@ -67,7 +66,6 @@ pub(crate) struct WorkerFactory {
     client_id_bytes_max: usize,
     queue_qos_0: bool,
     backup_token: Option<Arc<str>>,
-    identities_reserve_client_ids: bool,
     cluster: Arc<str>,
     batch_permits: Permits,
     list_permits: Permits,
@@ -87,7 +85,6 @@ impl WorkerFactory {
             client_id_bytes_max: config.client_id_bytes_max,
             queue_qos_0: config.queue_qos_0,
             backup_token: config.backup_token.clone(),
-            identities_reserve_client_ids: config.identities_reserve_client_ids,
             cluster: config.cluster.as_str().into(),
             batch_permits: Permits::new(BATCH_CONCURRENCY),
             list_permits: Permits::new(LIST_CONCURRENCY),
@@ -159,7 +156,6 @@ pub struct Worker {
     pub client_id_bytes_max: usize,
     pub queue_qos_0: bool,
     pub backup_token: Option<Arc<str>>,
-    identities_reserve_client_ids: bool,
     pub(crate) cluster_name: Arc<str>,
     pub(crate) batch_permits: Permits,
     pub list_permits: Permits,
@@ -251,7 +247,6 @@ impl Worker {
             client_id_bytes_max: factory.client_id_bytes_max,
             queue_qos_0: factory.queue_qos_0,
             backup_token: factory.backup_token.clone(),
-            identities_reserve_client_ids: factory.identities_reserve_client_ids,
             cluster_name: Arc::clone(&factory.cluster),
             batch_permits: factory.batch_permits.clone(),
             list_permits: factory.list_permits.clone(),
@@ -306,30 +301,17 @@ impl Worker {
         self.check_query_permission(account, connecting_as.as_ref(), request)
     }
 
-    /// Rejects a caller that acts as a device, because HTTP has no device tokens.
-    pub(crate) async fn check_not_reserved(&self, client_id: &ClientId) -> Result<(), Problem> {
-        if !self.identities_reserve_client_ids {
-            return Ok(());
-        }
-        let future = std::pin::pin!(self.deps.identities.get(client_id));
-        let identity = InRuntime { runtime: &self.deps.runtime, future }.await?;
-        identity.map_or(Ok(()), |_| Err(Problem::RESERVED_CLIENT_ID))
-    }
-
     /// Like `authorize`, but also requires the permission to read data about all clients.
     pub(crate) async fn authorize_read_all(&self, request: &Request) -> Result<(), Problem> {
         let account = self.authorize(request).await?;
         let client_id = self.reader_client_id(request)?;
-        match may_read_all(&self.deps, &account, &client_id, source_address(request)) {
-            true => Ok(()),
-            false => Err(Problem::FORBIDDEN_READ_ALL),
-        }
+        check_read_all_access(&self.deps, &account, &client_id, source_address(request)).await
     }
 
     /// Like `authorize`, but also requires the permission to read alerts.
     pub(crate) async fn authorize_read_alerts(&self, request: &Request) -> Result<(), Problem> {
         let account = self.authorize(request).await?;
-        check_alert_access(&self.deps, &account, &self.reader_client_id(request)?, source_address(request))
+        check_alert_access(&self.deps, &account, &self.reader_client_id(request)?, source_address(request)).await
     }
 
     /// Returns the client id with which the policies for a read are evaluated.
@@ -347,19 +329,6 @@ impl Worker {
     ) -> Result<(), Problem> {
         let connecting_as = connecting_as.map(ClientId::as_str).or_else(|| certificate_client_id(request));
         check_presence_access(&self.deps, account, connecting_as, source_address(request))
-    }
-
-    /// Checks that the user may connect with this client id. Users of every role need this permission to publish.
-    pub(crate) fn check_connect_permission(
-        &self,
-        account: &Account,
-        client_id: &ClientId,
-        request: &Request,
-    ) -> Result<(), Problem> {
-        match self.deps.admission.may_connect(account, Some(client_id.as_str()), source_address(request)) {
-            ConnectPermission::Allowed => Ok(()),
-            ConnectPermission::Denied | ConnectPermission::Blocked => Err(Problem::FORBIDDEN),
-        }
     }
 }
 

@@ -68,8 +68,6 @@ impl Problem {
 
     pub const FORBIDDEN: Problem =
         Problem::new(StatusCode::FORBIDDEN, "not_authorized", "no policy allows this user to connect");
-    pub const RESERVED_CLIENT_ID: Problem =
-        Problem::new(StatusCode::FORBIDDEN, "not_authorized", "this client id is reserved by a device identity");
     pub const FORBIDDEN_READ_ALL: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",

@@ -7,6 +7,7 @@ use crate::{
     config::Dependencies,
     error_response::Problem,
     request::{
+        acting_client,
         authentication::{Credentials, certificate_client_id, is_blocked},
         connection_number::default_client_id,
         parameters::query_client_id,
@@ -21,29 +22,53 @@ use std::time::{Duration, Instant};
 /// The topic filter that matches all client events.
 const ALL_EVENTS: &str = "$events/#";
 const ALL_ALERTS: &str = "$rollcall-alerts/#";
+/// Stands for the id of any request that names none.
+const ASSIGNED_CLIENT_ID: &str = "http-0";
 const FORBIDDEN_ALERTS: Problem = Problem::new(
     StatusCode::FORBIDDEN,
     "not_authorized",
     "reading alerts requires role viewer, or a policy that allows sub on $rollcall-alerts/#",
 );
 
-/// Returns true if the user may read data about all clients. Policies are evaluated with `client_id`.
-pub(crate) fn may_read_all(parts: &Dependencies, account: &Account, client_id: &str, source: SourceAddress) -> bool {
-    may_read(parts, account, &PermissionRequest::subscribe(client_id, ALL_EVENTS, source))
-}
-
-pub(crate) fn check_alert_access(
+/// Checks that the user may read data about all clients. Policies are evaluated with `client_id`.
+pub(crate) async fn check_read_all_access(
     parts: &Dependencies,
     account: &Account,
     client_id: &str,
     source: SourceAddress,
 ) -> Result<(), Problem> {
-    let subscription = PermissionRequest::subscribe(client_id, ALL_ALERTS, source);
-    if may_read(parts, account, &subscription) { Ok(()) } else { Err(FORBIDDEN_ALERTS) }
+    check_read(parts, account, PermissionRequest::subscribe(client_id, ALL_EVENTS, source), Problem::FORBIDDEN_READ_ALL)
+        .await
 }
 
-fn may_read(parts: &Dependencies, account: &Account, subscription: &PermissionRequest<'_>) -> bool {
-    account.role >= Role::Viewer || parts.admission.is_action_allowed(account, subscription)
+pub(crate) async fn check_alert_access(
+    parts: &Dependencies,
+    account: &Account,
+    client_id: &str,
+    source: SourceAddress,
+) -> Result<(), Problem> {
+    check_read(parts, account, PermissionRequest::subscribe(client_id, ALL_ALERTS, source), FORBIDDEN_ALERTS).await
+}
+
+async fn check_read(
+    parts: &Dependencies,
+    account: &Account,
+    subscription: PermissionRequest<'_>,
+    denied: Problem,
+) -> Result<(), Problem> {
+    let is_allowed = |client_id| {
+        account.role >= Role::Viewer
+            || parts.admission.is_action_allowed(account, &PermissionRequest { client_id, ..subscription })
+    };
+    if !is_allowed(subscription.client_id) {
+        return Err(denied);
+    }
+    // `client_id` also selects a device. The caller acts under that id only if the permission depends on it.
+    if is_allowed(Some(ASSIGNED_CLIENT_ID)) {
+        return Ok(());
+    }
+    let client_id = ClientId::new(subscription.client_id.unwrap_or_default()).map_err(|_| denied)?;
+    acting_client::check_usage(parts, parts.admission.client_id_rules(), account, &client_id).await
 }
 
 /// Checks that the user may query presence. The user needs the permission to connect, or role `viewer` and no rule that
@@ -148,11 +173,11 @@ impl StreamReader {
             ReadScope::DataPlane { connecting_as, client_id, reads_all_clients, reads_alerts } => {
                 let account = credentials.authenticate(deps).await?;
                 check_presence_access(deps, &account, connecting_as.as_deref(), source)?;
-                if *reads_all_clients && !may_read_all(deps, &account, client_id, source) {
-                    return Err(Problem::FORBIDDEN_READ_ALL);
+                if *reads_all_clients {
+                    check_read_all_access(deps, &account, client_id, source).await?;
                 }
                 if *reads_alerts {
-                    check_alert_access(deps, &account, client_id, source)?;
+                    check_alert_access(deps, &account, client_id, source).await?;
                 }
                 Ok(())
             }

@@ -1,5 +1,6 @@
 //! Request parsing for all listeners: credentials, path, query parameters and body.
 
+pub(crate) mod acting_client;
 pub mod authentication;
 pub mod body;
 pub(crate) mod client_certificate;

@@ -23,7 +23,7 @@ pub(crate) fn without_keys(client_id: &ClientId, identity: Identity) -> api::Dev
 
 pub(crate) fn with_keys(client_id: &ClientId, identity: Identity) -> api::DeviceIdentity {
     let [primary_key, secondary_key] =
-        [&identity.primary_key, &identity.secondary_key].map(|key| Some(STANDARD.encode(key.reveal())));
+        [&identity.primary_key, &identity.secondary_key].map(|key| key.reveal().map(|key| STANDARD.encode(key)));
     api::DeviceIdentity { primary_key, secondary_key, ..without_keys(client_id, identity) }
 }
 

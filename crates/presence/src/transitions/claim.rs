@@ -187,8 +187,8 @@ impl PartitionState {
         let mut resumed = None;
         if let Some(record) = records.get_mut(details.client_id.as_str()) {
             prev_epoch = Some(record.epoch);
-            let is_guarded = record.online() || (kind >= ClaimKind::Guarded && record.has_offline_session(now));
-            if is_guarded && details.bind_account && record.username() != details.username {
+            let holder = record.holder(now).filter(|_| record.online() || kind >= ClaimKind::Guarded);
+            if details.bind_account && holder.is_some_and(|holder| holder != details.username) {
                 return Outcome::Refused(Refusal::OtherAccount);
             }
             resumed = record.session_resumed_by(&details, now);

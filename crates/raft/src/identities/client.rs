@@ -1,18 +1,32 @@
 //! Implements [`DeviceIdentities`] on top of the Raft groups.
 
 use super::{
-    reads::{IdentityQuery, IdentityReader, IdentityReply},
+    reads::{IdentityQuery, IdentityReader, IdentityReply, USAGE_QUERY_FORMAT},
     writes::IdentityWriter,
 };
-use crate::{config::BATCH_BYTES_MAX, groups::Groups, payload, reads::reader::Reader};
+use crate::{
+    config::BATCH_BYTES_MAX,
+    groups::Groups,
+    payload,
+    reads::{
+        presence_reads::{PartitionQuery, PartitionQueryResult, PresenceReads},
+        reader::Reader,
+    },
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rollcall_contracts::{DeviceIdentities, IdentitiesUnavailable};
-use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
+use rollcall_contracts::{ClientIdUsage, DeviceIdentities, IdentitiesUnavailable};
+use rollcall_identities::{
+    IDENTITIES_FORMAT, Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery,
+};
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
 
 /// The maximum number of changes in one log entry. Each may end a claim, and all of them delay the next entry.
 const CHANGES_PER_ENTRY_MAX: usize = 1000;
@@ -22,16 +36,25 @@ const PARTITION_CONCURRENCY: usize = 8;
 /// A change with its position in the caller's list.
 type NumberedChange = (usize, (ClientId, IdentityChange));
 
+/// When the last count of a partition's identities began, and its result.
+type LastCount = Mutex<Option<(Instant, u64)>>;
+
 pub struct IdentityClient {
     groups: Arc<Groups>,
     reader: IdentityReader,
     writer: IdentityWriter,
+    counts: parking_lot::Mutex<BTreeMap<PartitionId, Arc<LastCount>>>,
 }
 
 impl IdentityClient {
     pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>) -> Self {
         let reader = IdentityReader { groups: Arc::clone(&groups), reader };
-        IdentityClient { reader, writer: IdentityWriter { groups: Arc::clone(&groups) }, groups }
+        IdentityClient {
+            reader,
+            writer: IdentityWriter { groups: Arc::clone(&groups) },
+            groups,
+            counts: Default::default(),
+        }
     }
 
     /// Handles a peer's request locally. It is never forwarded, so it cannot loop between nodes.
@@ -46,6 +69,40 @@ impl IdentityClient {
             payload::encode(&self.writer.propose_local(partition, changes).await)
         };
         reply.map(Bytes::from).map_err(|error| error.to_string())
+    }
+
+    /// Callers share a read that began after they arrived, so a connect storm has one in flight per partition.
+    async fn count(&self, partition: PartitionId) -> Result<u64, IdentitiesUnavailable> {
+        let arrived = Instant::now();
+        let last = Arc::clone(self.counts.lock().entry(partition).or_default());
+        let mut last = last.lock().await;
+        if let Some((_, count)) = last.filter(|(began, _)| *began > arrived) {
+            return Ok(count);
+        }
+        let began = Instant::now();
+        let count = self.page(partition, IdentityPageQuery::default()).await?.total;
+        *last = Some((began, count));
+        Ok(count)
+    }
+
+    /// Spares the logins of a fleet without identities one request each.
+    async fn get_without_replica(&self, client_id: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable> {
+        if !self.groups.can_write_format(IDENTITIES_FORMAT) {
+            return Ok(None);
+        }
+        let count = timeout(self.groups.config().claim_deadline, self.count(self.groups.partition_of(client_id)));
+        if count.await.map_err(|_| IdentitiesUnavailable)?? == 0 { Ok(None) } else { self.get(client_id).await }
+    }
+
+    /// An earlier release does not report whether a session has ended, so the last user counts as the holder.
+    async fn usage_from_earlier_release(&self, client_id: &ClientId) -> Result<ClientIdUsage, IdentitiesUnavailable> {
+        let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader.reader) };
+        let response = reads.query(self.groups.partition_of(client_id), PartitionQuery::Facts(client_id.clone())).await;
+        let Ok(PartitionQueryResult::Facts(last)) = response.map(|response| response.result) else {
+            return Err(IdentitiesUnavailable);
+        };
+        let holder = last.map(|last| last.username.into());
+        Ok(ClientIdUsage { identity: self.get_without_replica(client_id).await?, holder })
     }
 
     /// Commits one partition's changes in order, in log entries of a bounded size.
@@ -81,6 +138,26 @@ impl DeviceIdentities for IdentityClient {
         match self.reader.read(self.groups.partition_of(client_id), &IdentityQuery::One(client_id.clone())).await {
             Some(IdentityReply::One(identity)) => Ok(identity),
             _ => Err(IdentitiesUnavailable),
+        }
+    }
+
+    async fn usage(&self, client_id: &ClientId) -> Result<ClientIdUsage, IdentitiesUnavailable> {
+        let partition = self.groups.partition_of(client_id);
+        if self.groups.readable_replica_of(partition).is_none() && !self.groups.can_write_format(USAGE_QUERY_FORMAT) {
+            return Box::pin(self.usage_from_earlier_release(client_id)).await;
+        }
+        match self.reader.read(partition, &IdentityQuery::Usage(client_id.clone())).await {
+            Some(IdentityReply::Usage(identity, holder)) => Ok(ClientIdUsage { identity, holder }),
+            _ => Err(IdentitiesUnavailable),
+        }
+    }
+
+    async fn get_before_claim(&self, client_id: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable> {
+        let hosted = self.groups.readable_replica_of(self.groups.partition_of(client_id));
+        match hosted.map(|hosted| hosted.replica().read().state.identities.get(client_id).cloned()) {
+            None => self.get_without_replica(client_id).await,
+            Some(Some(identity)) if !identity.enabled => self.get(client_id).await,
+            Some(identity) => Ok(identity),
         }
     }
 

@@ -12,17 +12,23 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// How long a read waits for the local replica to apply a committed claim.
 const CLAIM_APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
+pub(super) const USAGE_QUERY_FORMAT: u8 = 9;
+
 /// This type is sent between nodes: add variants only at the end.
 #[derive(Serialize, Deserialize)]
 pub(super) enum IdentityQuery {
     One(ClientId),
     Page(IdentityPageQuery),
+    /// Since [`USAGE_QUERY_FORMAT`].
+    Usage(ClientId),
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum IdentityReply {
     One(Option<Identity>),
     Page(IdentityPage),
+    /// The identity, and the user that holds the client id.
+    Usage(Option<Identity>, Option<String>),
 }
 
 pub(super) struct IdentityReader {
@@ -52,11 +58,16 @@ impl IdentityReader {
         self.groups.readable_replica_of(partition)?;
         let point = self.reader.read_point(partition).await.ok()?;
         let hosted = self.groups.readable_replica_of(partition)?;
+        let now = hosted.replica().now();
         let applied = hosted.replica().read();
         // A replica that was reopened in the meantime is back at its snapshot.
         (applied.index() >= point).then(|| match query {
             IdentityQuery::One(client_id) => IdentityReply::One(applied.state.identities.get(client_id).cloned()),
             IdentityQuery::Page(query) => IdentityReply::Page(applied.state.identities.page(query)),
+            IdentityQuery::Usage(client_id) => {
+                let holder = applied.state.presence.record(client_id.as_str()).and_then(|record| record.holder(now));
+                IdentityReply::Usage(applied.state.identities.get(client_id).cloned(), holder.map(str::to_owned))
+            }
         })
     }
 

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Account, Admission, AuthError, CapacityUsage, ConnectPermission, Explanation, PerCapacity, PerRate,
+    Account, Admission, AuthError, CapacityUsage, ClientIdRules, ConnectPermission, Explanation, PerCapacity, PerRate,
     PermissionRequest, PresentedCredentials, QuotaGranted, QuotaRefusal, QuotaShare, RateLimitedPacket, RateUsage,
     SourceAddress,
 };
@@ -46,8 +46,8 @@ impl Admission for Surroundings {
     fn admit(&self, _: RateLimitedPacket) -> Result<(), QuotaRefusal> {
         Ok(())
     }
-    fn bind_account(&self) -> bool {
-        false
+    fn client_id_rules(&self) -> ClientIdRules {
+        ClientIdRules { bind_account: false, identities_reserve: false }
     }
 }
 

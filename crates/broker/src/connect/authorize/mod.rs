@@ -17,8 +17,9 @@ use crate::{
     resources::Resources,
 };
 use rollcall_contracts::{
-    Account, Admission, AuthError, CapacityLimit, ConnectPermission, DeviceIdentities, EnhancedAuthenticator,
-    LeaseGate, PresentedCredentials, RateLimitedPacket, RefusedAction, RejectionReason, attempted_name,
+    Account, Admission, AuthError, CapacityLimit, ClientIdDenial, ClientIdUsage, ConnectPermission, DeviceIdentities,
+    EnhancedAuthenticator, LeaseGate, PresentedCredentials, RateLimitedPacket, RefusedAction, RejectionReason,
+    attempted_name,
 };
 use rollcall_session::{ConnectRefusal, ConnectRequest};
 use rollcall_types::{ClientId, Epoch, Will};
@@ -74,14 +75,15 @@ impl ConnectAuthorizer {
         })
     }
 
-    /// Runs all checks before the claim: rate limits, connection limits, credentials and permissions.
+    /// Runs all checks before the claim: rate limits, connection limits, credentials and permissions. Also returns
+    /// whether the client id has a device identity.
     pub(super) async fn admit(
         &self,
         request: &ConnectRequest,
         from: &Peer,
         proved: Option<VerifiedAccount>,
         rejection: &RejectionReason,
-    ) -> Result<(Arc<Account>, InFlightConnect<'_>), ConnectRefusal> {
+    ) -> Result<(Arc<Account>, bool, InFlightConnect<'_>), ConnectRefusal> {
         // Apply the connect rate limit before checking credentials, so that a connect storm does not cost one password
         // hash per attempt. A CONNECT from a blocked IP address costs no hash and must not use up the limit, so it
         // counts only if it authenticates.
@@ -106,60 +108,73 @@ impl ConnectAuthorizer {
         if is_blocked {
             self.charge_connect(request, is_charged)?;
         }
-        self.check_reservation(&request.client_id, &account, rejection).await?;
+        let has_identity = self.check_identity(&request.client_id, &account, rejection).await?;
         // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
         if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
             self.metrics.record_limit_hit("client_connects_per_minute");
             return Err(ConnectRefusal::Flapping);
         }
-        Ok((account, in_flight))
+        Ok((account, has_identity, in_flight))
     }
 
-    /// Rejects other credentials for a client id that has a device identity. This runs before the claim, which would
-    /// disconnect the device.
-    async fn check_reservation(
+    /// Checks the client id's device identity, and returns true if it has one. This runs before the claim, which would
+    /// disconnect the device or end its session.
+    async fn check_identity(
         &self,
         client_id: &ClientId,
         account: &Account,
         rejection: &RejectionReason,
+    ) -> Result<bool, ConnectRefusal> {
+        let identity = match &self.identities {
+            None => return Ok(false),
+            // The authenticator has just read it.
+            Some(_) if account.device_properties.is_some() => return Ok(true),
+            Some(identities) if self.admission.client_id_rules().identities_reserve => identities.get(client_id).await,
+            Some(identities) => identities.get_before_claim(client_id).await,
+        };
+        let usage =
+            ClientIdUsage { identity: identity.map_err(|_| ConnectRefusal::AccountsUnavailable)?, holder: None };
+        self.check_client_id(account, &usage, rejection).map(|()| usage.identity.is_some())
+    }
+
+    fn check_client_id(
+        &self,
+        account: &Account,
+        usage: &ClientIdUsage,
+        rejection: &RejectionReason,
     ) -> Result<(), ConnectRefusal> {
-        let applies = self.config.identities_reserve_client_ids && account.device_properties.is_none();
-        let Some(identities) = self.identities.as_ref().filter(|_| applies) else { return Ok(()) };
-        if identities.get(client_id).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?.is_some() {
-            let refusal = ConnectRefusal::OtherAccount;
-            let cause = "the client id has a device identity, so only its token can log in with it".to_owned();
-            let Denial { why, detail } = Denial::new(RefusedAction::Connect, refusal.name(), None, cause);
+        self.admission.client_id_rules().check(account, usage).map_err(|denial| {
+            let refusal = match denial {
+                ClientIdDenial::Disabled => ConnectRefusal::NotAuthorized,
+                ClientIdDenial::Reserved | ClientIdDenial::OtherUser => ConnectRefusal::OtherAccount,
+            };
+            let Denial { why, detail } =
+                Denial::new(RefusedAction::Connect, refusal.name(), None, denial.description().to_owned());
             rejection.set_denied(why, detail);
-            return Err(refusal);
-        }
-        Ok(())
+            refusal
+        })
     }
 
-    /// Returns true if another user's connection or session keeps this user from the client id. A device takes its
-    /// reserved id from a user who had it before the identity existed.
     pub(super) fn is_bound(&self, account: &Account) -> bool {
-        let owns_id = self.config.identities_reserve_client_ids && account.device_properties.is_some();
-        self.admission.bind_account() && !owns_id
+        self.admission.client_id_rules().binds(account)
     }
 
-    /// Checks that the identity which authenticated a client is still enabled. Call it after the claim: a later change
-    /// ends the claim in the log, but a change between the login and the claim has found none.
+    /// Checks the client's identity again. Call it after the claim: a later change ends the claim in the log, but a
+    /// change between the login and the claim has found none.
     pub(super) async fn confirm_identity(
         &self,
         (client_id, claim): (&ClientId, Epoch),
         account: &Account,
         rejection: &RejectionReason,
     ) -> Result<(), ConnectRefusal> {
-        let Some(identities) = self.identities.as_ref().filter(|_| account.device_properties.is_some()) else {
-            return Ok(());
-        };
+        let Some(identities) = &self.identities else { return Ok(()) };
         let identity =
             identities.get_after_claim(client_id, claim).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
-        if !identity.is_some_and(|identity| identity.enabled) {
+        if account.device_properties.is_some() && !identity.as_ref().is_some_and(|identity| identity.enabled) {
             rejection.set("the device identity was disabled or deleted during the login");
             return Err(ConnectRefusal::BadCredentials);
         }
-        Ok(())
+        self.check_client_id(account, &ClientIdUsage { identity, holder: None }, rejection)
     }
 
     /// Drops a will whose topic is reserved for the broker, as a message to that topic would be dropped. The client is

@@ -10,8 +10,8 @@ pub(crate) use store::FakeStore;
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Account, Admission, AuthError, ConnectPermission, Explanation, LeaseGate, PermissionRequest, PresentedCredentials,
-    QuotaRefusal, RateLimitedPacket, Role, SourceAddress,
+    Account, Admission, AuthError, ClientIdRules, ConnectPermission, Explanation, LeaseGate, PermissionRequest,
+    PresentedCredentials, QuotaRefusal, RateLimitedPacket, Role, SourceAddress,
 };
 use rollcall_types::{BootTime, Incarnation};
 use std::{
@@ -220,7 +220,7 @@ impl Admission for FakeAdmission {
         }
     }
 
-    fn bind_account(&self) -> bool {
-        true
+    fn client_id_rules(&self) -> ClientIdRules {
+        ClientIdRules { bind_account: true, identities_reserve: false }
     }
 }

@@ -3,7 +3,10 @@
 use crate::{
     data_plane::worker::Worker,
     error_response::Problem,
-    request::authentication::{authenticate, is_blocked},
+    request::{
+        acting_client,
+        authentication::{authenticate, is_blocked},
+    },
 };
 use actix_http::Request;
 use rollcall_contracts::{AccountOrigin, AuthError, CallDenied, DeviceCall, HttpPublisher, Role};
@@ -46,7 +49,7 @@ impl<'a> CallerAccess<'a> {
         CallerAccess { worker, request, authority, from, checked: Cell::new(None) }
     }
 
-    /// Repeats the checks of a new call. It waits while authentication is unavailable, so the caller sets the deadline.
+    /// Repeats the checks of a new call. It waits while one of them is unavailable, so the caller sets the deadline.
     pub(super) async fn check(&self, call: &DeviceCall) -> Result<(), Problem> {
         let deps = &self.worker.deps;
         let version = deps.admission.authentication_version();
@@ -59,7 +62,14 @@ impl<'a> CallerAccess<'a> {
         let expires_at_ms = account.expires_at_ms;
         match self.authority {
             CallAuthority::Policies => {
-                self.worker.check_connect_permission(&account, &self.from.client_id, self.request)?;
+                while let Err(problem) =
+                    acting_client::authorize(deps, self.request, &account, &self.from.client_id).await
+                {
+                    if !problem.status.is_server_error() {
+                        return Err(problem);
+                    }
+                    sleep(UNAVAILABLE_RETRY_DELAY).await;
+                }
                 let from = HttpPublisher { account, ..self.from.clone() };
                 deps.data_plane.authorize_call(&from, call).map_err(denied)?;
             }

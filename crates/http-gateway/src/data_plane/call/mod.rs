@@ -16,7 +16,10 @@ use crate::{
     error_response::Problem,
     in_runtime::InRuntime,
     message_json::message_response,
-    request::{authentication::authenticate_user, body, client_id_path::decode_segment, parameters::query_client_id},
+    request::{
+        acting_client, authentication::authenticate_user, body, client_id_path::decode_segment,
+        parameters::query_client_id,
+    },
     response::json,
     route::call_segment,
 };
@@ -66,6 +69,8 @@ impl Worker {
             }
         };
         options.payload = self.read_payload(request).await?.0;
+        let checks = acting_client::authorize(&self.deps, request, &from.account, &from.client_id);
+        authorize_with_timeout(received_at, options.timeout().ok(), checks).await?;
         let result = self.call_device(request, received_at, &from, CallAuthority::Policies, client_id, options).await?;
         let status = match result.reason {
             None => StatusCode::OK,
@@ -88,7 +93,6 @@ impl Worker {
             let options = options?;
             let calling_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
             let from = self.publisher(request, account, calling_as)?;
-            self.check_not_reserved(&from.client_id).await?;
             Ok((from, client_id, options))
         };
         authorize_with_timeout(received_at, timeout, checks).await

@@ -8,8 +8,8 @@ use rollcall_cluster::{
 };
 use rollcall_contracts::{
     AccessChangeRequest, AccessControl, Account, AccountOrigin, Admission, AuthError, AuthenticationResult,
-    Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, ChangeUnavailable, ConnectPermission, Explanation,
-    HashedPassword, IssuedToken, PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket,
+    Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, ChangeUnavailable, ClientIdRules, ConnectPermission,
+    Explanation, HashedPassword, IssuedToken, PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket,
     SourceAddress,
 };
 use rollcall_types::{ClusterTime, LogIndex, NodeId, NodeName, PartitionId};
@@ -117,8 +117,8 @@ impl Admission for Fake {
         Ok(())
     }
 
-    fn bind_account(&self) -> bool {
-        true
+    fn client_id_rules(&self) -> ClientIdRules {
+        ClientIdRules { bind_account: true, identities_reserve: false }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ActiveAlarm, AlarmRecord, AlarmState, Alarms, ClusterAlarms, DeviceIdentities, IdentitiesUnavailable,
+    ActiveAlarm, AlarmRecord, AlarmState, Alarms, ClientIdUsage, ClusterAlarms, DeviceIdentities, IdentitiesUnavailable,
 };
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_resources::integration::{
@@ -108,6 +108,10 @@ impl DeviceIdentities for Unconfigured {
 
     async fn get(&self, _: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable> {
         Err(IdentitiesUnavailable)
+    }
+
+    async fn usage(&self, _: &ClientId) -> Result<ClientIdUsage, IdentitiesUnavailable> {
+        Ok(ClientIdUsage::default())
     }
 
     async fn page(&self, _: PartitionId, _: IdentityPageQuery) -> Result<IdentityPage, IdentitiesUnavailable> {
