@@ -80,8 +80,8 @@ pub use policy::{
     ANONYMOUS_CLIENTS, ANONYMOUS_POLICY_FORMAT, AccessRequest, AclClaim, Action, AnonymousAccess, BLOCK_EXCLUDES_MAX,
     BlockKind, BlockRule, CertificateFields, CompiledBlockRules, CompiledPolicies, CredentialRules, DEFAULT_POLICY,
     DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, MessageChanges, Modifier, Network, Policy, PolicyError,
-    ProposedPolicies, PublishProbe, RESERVED_TOPICS, RetainCondition, UnreachablePolicy, has_mosquitto_variable,
-    names_point_to_point, target_client, unreachable_policies,
+    ProposedPolicies, PublishProbe, RESERVED_TOPICS, RetainCondition, UnreachablePolicy, client_address,
+    has_mosquitto_variable, names_point_to_point, target_client, unreachable_policies,
 };
 pub use redundancy::MissingRedundancy;
 pub use rejoin::{RejoinRejection, RejoinRequest};

@@ -3,6 +3,7 @@
 use crate::wire::NamePolicy;
 use ntex::{SharedCfg, io::IoConfig, time::Seconds};
 use rollcall_broker::Broker;
+use rollcall_cluster::Network;
 use rollcall_session::Limits;
 use rollcall_tls::Certificates;
 use std::{net::SocketAddr, sync::Arc};
@@ -29,6 +30,8 @@ pub struct ListenerConfig {
     pub certificates: Option<Arc<Certificates>>,
     /// Whether every connection, on all TCP listeners, must start with a PROXY protocol header.
     pub proxy_protocol: bool,
+    /// The proxies whose `X-Forwarded-For` gives the address of a WebSocket client.
+    pub trusted_proxies: Arc<[Network]>,
     /// The number of threads that serve connections; at least 1.
     pub workers: usize,
     /// The maximum number of sockets that have not received CONNACK. At the limit, accepting pauses until some of them
@@ -57,6 +60,7 @@ impl Default for ListenerConfig {
             quic_reset_secret: rand::random::<[u8; 32]>().to_vec(),
             certificates: None,
             proxy_protocol: false,
+            trusted_proxies: Arc::default(),
             workers: 1,
             pending_max: 8192,
             backlog: 4096,
@@ -106,6 +110,7 @@ pub(crate) struct ListenerContext {
     pub(crate) reason_strings: bool,
     pub(crate) certificates: Option<Arc<Certificates>>,
     pub(crate) proxy_protocol: bool,
+    pub(crate) trusted_proxies: Arc<[Network]>,
     pub(crate) io: SharedCfg,
 }
 
@@ -115,6 +120,16 @@ impl ListenerContext {
         let name_policy = if config.plain_names { NamePolicy::Strict } else { NamePolicy::Any };
         let (limits, certificates) = (config.limits.clone(), config.certificates.clone());
         let (proxy_protocol, reason_strings) = (config.proxy_protocol, config.reason_strings);
-        ListenerContext { broker, limits, name_policy, reason_strings, certificates, proxy_protocol, io }
+        let trusted_proxies = config.trusted_proxies.clone();
+        ListenerContext {
+            broker,
+            limits,
+            name_policy,
+            reason_strings,
+            certificates,
+            proxy_protocol,
+            trusted_proxies,
+            io,
+        }
     }
 }

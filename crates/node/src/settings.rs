@@ -52,6 +52,10 @@ pub(crate) fn lease_terms(config: &Config) -> Result<LeaseTerms, StartError> {
     LeaseTerms::new(ms).map_err(|e| StartError::Bootstrap(e.to_string()))
 }
 
+fn trusted_proxies(config: &Config) -> Vec<Network> {
+    config.listeners.trusted_proxies.iter().filter_map(|proxy| Network::parse(proxy).ok()).collect()
+}
+
 fn identities_reserve_client_ids(config: &Config) -> bool {
     config.auth.authenticators.contains(&Authenticator::DeviceSecret) && config.auth.device_secret.reserve_client_ids
 }
@@ -107,7 +111,7 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         publish: publish_limits(config),
         keep_alive_max_s: client_limits(config).keep_alive_max_s,
         // No proxy is dropped here, because configuration validation has already rejected those that do not parse.
-        proxies: config.listeners.trusted_proxies.iter().filter_map(|proxy| Network::parse(proxy).ok()).collect(),
+        proxies: trusted_proxies(config).into(),
         ..GatewayConfig::default()
     }
 }
@@ -264,6 +268,7 @@ pub(crate) fn listeners(config: &Config, certificates: Option<Arc<Certificates>>
         wss: config.listeners.wss,
         quic: config.listeners.quic,
         certificates,
+        trusted_proxies: trusted_proxies(config).into(),
         proxy_protocol: config.listeners.proxy_protocol,
         workers: mqtt_threads(config.node.profile),
         plain_names: config.node.profile == Profile::Conformance,

@@ -8,6 +8,7 @@
 mod block;
 mod compiled;
 mod credentials;
+mod forwarded_for;
 mod index;
 mod modifier;
 mod network;
@@ -20,6 +21,7 @@ mod shadowing;
 pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlockRules};
 pub use compiled::{AnonymousAccess, CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
 pub use credentials::{AclClaim, CredentialRules};
+pub use forwarded_for::client_address;
 pub use modifier::{MessageChanges, Modifier};
 pub use network::Network;
 pub use point_to_point::{names_point_to_point, target_client};

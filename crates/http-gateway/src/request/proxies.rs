@@ -1,10 +1,8 @@
-//! Determines the client address behind reverse proxies. A proxy appends its client's address to `X-Forwarded-For`,
-//! after any entries that the client sent itself. The header is therefore read from right to left, and only configured
-//! proxies are trusted.
+//! Applies the `X-Forwarded-For` of trusted proxies to a request.
 
 use actix_http::{Request, header::HeaderName};
-use rollcall_cluster::Network;
-use std::net::{IpAddr, SocketAddr};
+use rollcall_cluster::{Network, client_address};
+use std::net::SocketAddr;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
@@ -19,27 +17,6 @@ pub(crate) fn apply_forwarded_for(request: &mut Request, proxies: &[Network]) {
     if address != peer.ip() {
         request.head_mut().peer_addr = Some(SocketAddr::new(address, 0));
     }
-}
-
-/// Returns the rightmost address that is not a trusted proxy, or the last valid address before an unparsable entry. A
-/// loopback address in the header is never accepted, because local callers have more permissions.
-fn client_address(peer: IpAddr, forwarded_for: &str, proxies: &[Network]) -> IpAddr {
-    let is_proxy = |address: IpAddr| proxies.iter().any(|proxy| proxy.contains(address));
-    let mut address = peer;
-    for entry in forwarded_for.rsplit(',') {
-        match parse_address(entry.trim()) {
-            Some(next) if is_proxy(address) && !next.is_loopback() => address = next,
-            _ => break,
-        }
-    }
-    address
-}
-
-/// Parses an IP address with an optional port.
-fn parse_address(entry: &str) -> Option<IpAddr> {
-    let with_port = || entry.parse().map(|address: SocketAddr| address.ip());
-    let bare = entry.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(entry);
-    bare.parse().or_else(|_| with_port()).ok().map(|address: IpAddr| address.to_canonical())
 }
 
 #[cfg(test)]
@@ -63,21 +40,5 @@ mod tests {
         assert_eq!(client_of(&[b"caf\xe9, 203.0.113.9"]), "203.0.113.9");
         assert_eq!(client_of(&[b"\xf0\x9f,203.0.113.9"]), "203.0.113.9", "a truncated character");
         assert_eq!(client_of(&[b"192.0.2.1", b"\xff, 203.0.113.9"]), "203.0.113.9", "not the client's own line");
-    }
-
-    #[test]
-    fn forwarded_addresses_are_trusted_only_from_proxies() {
-        let proxies = ["10.0.0.0/8", "fd00::/8"].map(|network| Network::parse(network).unwrap());
-        let behind =
-            |peer: &str, forwarded_for| client_address(peer.parse().unwrap(), forwarded_for, &proxies).to_string();
-        assert_eq!(behind("203.0.113.9", "192.0.2.1"), "203.0.113.9", "nobody's proxy");
-        assert_eq!(behind("10.0.0.1", ""), "10.0.0.1");
-        assert_eq!(behind("10.0.0.1", "192.0.2.1"), "192.0.2.1");
-        assert_eq!(behind("10.0.0.1", "127.0.0.1, 192.0.2.1"), "192.0.2.1", "the client wrote the first");
-        assert_eq!(behind("10.0.0.1", "192.0.2.1:4711,10.2.3.4"), "192.0.2.1", "two proxies");
-        assert_eq!(behind("fd00::1", "[2001:db8::7]:443 , ::ffff:10.2.3.4"), "2001:db8::7");
-        assert_eq!(behind("10.0.0.1", "192.0.2.1, unknown"), "10.0.0.1");
-        assert_eq!(behind("10.0.0.1", "10.0.0.2"), "10.0.0.2", "a client beside the proxies");
-        assert_eq!(behind("10.0.0.1", "127.0.0.1, 10.0.0.2"), "10.0.0.2", "which says that it is this machine");
     }
 }

@@ -15,6 +15,7 @@ use crate::{
 };
 use ntex::io::{Filter, Io, IoBoxed, Layer};
 use rollcall_broker::Peer;
+use rollcall_cluster::client_address;
 use std::{io, net::SocketAddr, rc::Rc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -105,7 +106,7 @@ async fn handshake_with_timeout<F: Filter>(
 async fn upgrade_if_websocket<F: Filter>(
     io: Io<F>,
     mut closed: SocketClosed,
-    peer: Peer,
+    mut peer: Peer,
     transport: Transport,
     shared: &ListenerContext,
 ) -> Result<MqttStream, ConnectFailure> {
@@ -113,7 +114,13 @@ async fn upgrade_if_websocket<F: Filter>(
         return Ok(MqttStream { io: io.into(), closed, peer });
     }
     let (io, refused) = match websocket::upgrade(io, shared.limits.packet_bytes_max).await {
-        Ok(io) => return Ok(MqttStream { io: io.into(), closed, peer }),
+        Ok((io, forwarded_for)) => {
+            let address = client_address(peer.address.ip(), &forwarded_for, &shared.trusted_proxies);
+            if address != peer.address.ip() {
+                peer.address = SocketAddr::new(address, 0);
+            }
+            return Ok(MqttStream { io: io.into(), closed, peer });
+        }
         Err(refused) => refused,
     };
     // An error means that the client has already disconnected.

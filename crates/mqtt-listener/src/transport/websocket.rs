@@ -33,19 +33,20 @@ pub(crate) enum UpgradeError {
     ConnectionClosed,
 }
 
-/// The fields of an upgrade request that the response needs.
+/// The fields of an upgrade request that the listener uses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Upgrade {
     key: String,
     protocol: &'static str,
+    forwarded_for: String,
 }
 
-/// Reads the upgrade request and responds with status 101. On failure, returns the stream so that the caller can send
-/// the error response.
+/// Reads the upgrade request and responds with status 101. Also returns the entries of `X-Forwarded-For`. On failure,
+/// returns the stream so that the caller can send the error response.
 pub(crate) async fn upgrade<F: Filter>(
     io: Io<F>,
     packet_bytes_max: u32,
-) -> Result<Io<Layer<ws::WsTransport, F>>, (Io<F>, UpgradeError)> {
+) -> Result<(Io<Layer<ws::WsTransport, F>>, String), (Io<F>, UpgradeError)> {
     let head = match io.recv(&RequestHead).await {
         Ok(Some(head)) => head,
         Ok(None) | Err(Either::Right(_)) => return Err((io, UpgradeError::ConnectionClosed)),
@@ -53,9 +54,9 @@ pub(crate) async fn upgrade<F: Filter>(
     };
     let accepted = parse(&head).and_then(|upgrade| {
         let accept = ws::hash_key(upgrade.key.as_bytes()).map_err(|_| UpgradeError::BadRequest)?;
-        Ok((accept, upgrade.protocol))
+        Ok((accept, upgrade))
     });
-    let (accept, protocol) = match accepted {
+    let (accept, Upgrade { protocol, forwarded_for, .. }) = match accepted {
         Ok(accepted) => accepted,
         Err(refused) => return Err((io, refused)),
     };
@@ -67,7 +68,7 @@ pub(crate) async fn upgrade<F: Filter>(
         return Err((io, UpgradeError::ConnectionClosed));
     }
     let max = usize::try_from(packet_bytes_max).unwrap_or(usize::MAX).saturating_add(FRAME_OVERHEAD);
-    Ok(ws::WsTransport::create(io, ws::Codec::new().max_size(max)))
+    Ok((ws::WsTransport::create(io, ws::Codec::new().max_size(max)), forwarded_for))
 }
 
 impl UpgradeError {
@@ -157,8 +158,9 @@ fn parse(head: &str) -> Result<Upgrade, UpgradeError> {
     }
     let protocol = PROTOCOLS.into_iter().find(|known| lists("sec-websocket-protocol").any(|asked| asked == *known));
     let key = lists("sec-websocket-key").next().filter(|key| key.len() == 24);
+    let forwarded_for = lists("x-forwarded-for").collect::<Vec<_>>().join(",");
     match (key, protocol) {
-        (Some(key), Some(protocol)) => Ok(Upgrade { key: key.to_owned(), protocol }),
+        (Some(key), Some(protocol)) => Ok(Upgrade { key: key.to_owned(), protocol, forwarded_for }),
         _ => Err(UpgradeError::BadRequest),
     }
 }
@@ -173,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_valid_upgrade_is_accepted() {
-        let wanted = Upgrade { key: "dGhlIHNhbXBsZSBub25jZQ==".into(), protocol: "mqtt" };
+        let wanted = Upgrade { key: "dGhlIHNhbXBsZSBub25jZQ==".into(), protocol: "mqtt", forwarded_for: String::new() };
         assert_eq!(parse(GOOD), Ok(wanted.clone()));
         for path in ["/mqtt?x=1", "/mqtt/", "/", "/?x=1"] {
             assert_eq!(parse(&GOOD.replace("/mqtt", path)), Ok(wanted.clone()), "{path}");
@@ -182,9 +184,11 @@ mod tests {
 
     #[test]
     fn a_header_that_is_not_utf_8_does_not_prevent_the_upgrade() {
-        let request = [GOOD.trim_end().as_bytes(), b"\r\nX-Forwarded-For: caf\xe9\r\n\r\n"].concat();
+        let request =
+            [GOOD.trim_end().as_bytes(), b"\r\nX-Forwarded-For: caf\xe9\r\nx-forwarded-for: 192.0.2.9\r\n\r\n"]
+                .concat();
         let head = RequestHead.decode(&mut BytesMut::copy_from_slice(request)).unwrap().unwrap();
-        assert_eq!(parse(&head), parse(GOOD));
+        assert_eq!(parse(&head), Ok(Upgrade { forwarded_for: "caf\u{fffd},192.0.2.9".into(), ..parse(GOOD).unwrap() }));
     }
 
     #[test]
