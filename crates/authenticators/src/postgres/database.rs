@@ -25,6 +25,7 @@ use tokio::{
 };
 
 const QUERY_SECONDS: &str = "rollcall_postgres_authenticator_seconds";
+const NO_QUERY: &str = "none";
 const OVERLOADED: &str = "too many logins wait for the database (auth.postgres.connections_max)";
 const MIXED_MOUNTPOINTS: &str =
     "a query could mix mountpoints; add `mountpoint = ${mountpoint}` to it, or return the column mountpoint";
@@ -96,7 +97,7 @@ impl PostgresSettings {
     fn query(&self, key: &str, text: &str, default: Option<&str>) -> Result<Option<Query>, SetupError> {
         let text = match text.trim() {
             "" => default,
-            "none" => None,
+            NO_QUERY => None,
             text => Some(text),
         };
         text.map(|text| Query::parse(text, self.layout).map_err(|error| SetupError(format!("{key}: {error}"))))
@@ -112,6 +113,8 @@ pub struct LoginDatabase {
     pub(super) queue: Arc<BackendQueue>,
     login: Query,
     superuser: Option<Query>,
+    /// False with `superuser_query = "none"`, which also overrides the column `is_superuser`.
+    has_superusers: bool,
     acl: Option<Query>,
     denies_unmatched: bool,
     pool: Arc<Pool>,
@@ -157,6 +160,7 @@ impl LoginDatabase {
             queue: Arc::new(BackendQueue::new(connections_max, settings.timeout)),
             login: login.ok_or_else(|| SetupError::new("login_query cannot be none"))?,
             superuser: settings.query("superuser_query", &settings.superuser_query, None)?,
+            has_superusers: settings.superuser_query.trim() != NO_QUERY,
             acl,
             denies_unmatched: settings.deny_unmatched || only_allows,
             timeout: settings.timeout,
@@ -263,7 +267,9 @@ impl LoginDatabase {
     ) -> Result<Account, LoginError> {
         let username = presented.username.unwrap_or_default();
         let account = Account::new(username, Role::Client);
-        if found.superuser.as_ref().map_or_else(|| is_true(login.optional("is_superuser")), first_is_true) {
+        if self.has_superusers
+            && found.superuser.as_ref().map_or_else(|| is_true(login.optional("is_superuser")), first_is_true)
+        {
             return Ok(Account { superuser: true, ..account });
         }
         // In the other two layouts, a placeholder is always one topic level.
