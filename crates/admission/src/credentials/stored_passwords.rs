@@ -81,7 +81,7 @@ impl StoredPasswords {
     }
 
     /// Returns the user for cached credentials. If users or policies have changed since verification, the entry is
-    /// renewed only if the user still exists with the same password hash.
+    /// renewed only if the user has the same password hash and was not deleted in between.
     pub(crate) fn cached(&self, key: &CacheKey) -> Option<Arc<Account>> {
         let version = self.users.version();
         let entry = match self.cache.get(key, version) {
@@ -89,8 +89,10 @@ impl StoredPasswords {
             CacheLookup::Current(account) => return Some(account),
             CacheLookup::Stale(entry) => entry,
         };
-        match self.users.user(&entry.account.username) {
-            Some(user) if *user.password_hash == *entry.password_hash => {
+        match self.read_user(&entry.account.username) {
+            Some(UserSnapshot { user, created_after, .. })
+                if *user.password_hash == *entry.password_hash && created_after == entry.account.created_after =>
+            {
                 let role = contract_role(user.role);
                 let account = match entry.account.role == role {
                     true => entry.account,
