@@ -11,6 +11,7 @@ use rollcall_contracts::{
     PresentedCredentials, attempted_name,
 };
 use std::sync::Arc;
+use tokio::time::{Instant, sleep_until};
 
 /// The metric label of the authenticator for stored users.
 const USERS: &str = "users";
@@ -62,7 +63,19 @@ impl Admission {
         })
     }
 
+    /// The hashes in a database have any cost, so no decoy can match them. All rejections take the same time instead.
     pub(crate) async fn run_chain(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
+        let began = self.authenticator(DATABASE_AUTHENTICATOR).map(|_| Instant::now());
+        let result = self.try_authenticators(presented).await;
+        if let (Some(began), Err(AuthError::Rejected)) = (began, &result)
+            && let Ok(_permit) = self.delayed_rejections.try_acquire()
+        {
+            sleep_until(began + self.pool.rejection_time()).await;
+        }
+        result
+    }
+
+    async fn try_authenticators(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
         let name = attempted_name(presented.username, presented.client_id);
         if presented.password.is_some_and(|password| password.starts_with(DEVICE_TOKEN_PREFIX.as_bytes())) {
             // The authenticator `device_secret` replaces this text.

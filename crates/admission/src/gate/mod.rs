@@ -40,6 +40,8 @@ use tokio::sync::Semaphore;
 
 /// The logins from blocked addresses that may wait for the database. The connect rate does not limit them.
 const BLOCKED_DATABASE_LOGINS_MAX: usize = 64;
+/// Further rejections are sent at once, so that they leave the pending CONNECTs to valid logins.
+const DELAYED_REJECTIONS_MAX: usize = 1024;
 /// The user name recorded for changes made by a caller that authenticated with the cluster secret.
 const SECRET_HOLDER: &str = "cluster-secret";
 /// The name under which failures are counted when the request has no user name.
@@ -62,6 +64,7 @@ pub struct Admission {
     /// The number of login refreshes so far.
     refreshes: AtomicU64,
     blocked_database_logins: Semaphore,
+    delayed_rejections: Semaphore,
     anonymous: Arc<Account>,
     /// A local caller that proves knowledge of one of these secrets acts as an admin.
     cluster_secrets: Vec<String>,
@@ -86,6 +89,7 @@ impl Admission {
             chain: vec![ChainEntry::users()],
             refreshes: AtomicU64::new(0),
             blocked_database_logins: Semaphore::new(BLOCKED_DATABASE_LOGINS_MAX),
+            delayed_rejections: Semaphore::new(DELAYED_REJECTIONS_MAX),
             anonymous: Arc::new(Account::anonymous()),
             cluster_secrets: Vec::new(),
             config,

@@ -5,7 +5,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{
     sync::Arc,
     thread::{self, JoinHandle},
-    time::Instant,
+    time::{Duration, Instant},
 };
 use tokio::sync::oneshot;
 
@@ -38,6 +38,10 @@ impl HashPool {
             thread.inspect_err(|error| tracing::error!(%error, "cannot start a password hashing thread")).ok()
         };
         HashPool { threads: (0..count).filter_map(spawn).collect(), shared }
+    }
+
+    pub(crate) fn rejection_time(&self) -> Duration {
+        self.shared.queue.lock().as_ref().map(HashQueue::rejection_time).unwrap_or_default()
     }
 
     /// Queues a job. Returns false if it is rejected.

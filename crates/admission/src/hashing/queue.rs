@@ -15,6 +15,8 @@ const DECOY_WAIT_MAX: Duration = Duration::from_millis(250);
 const QUEUED_MIN: u32 = 16;
 /// The maximum number of jobs per class.
 const QUEUED_MAX: usize = 2048;
+/// One stalled hash must not make devices time out before their rejection.
+const REJECTION_TIME_MAX: Duration = Duration::from_secs(1);
 const INITIAL_HASH_TIME: Duration = Duration::from_millis(35);
 /// A hash counts as at most this multiple of the average, so that one costly row does not get cheap logins rejected.
 const OUTLIER_FACTOR: u32 = 8;
@@ -67,6 +69,7 @@ pub(crate) struct HashQueue<J> {
     threads: u32,
     /// A moving average of elapsed time, so it grows when other work takes the CPU.
     hash_time: Duration,
+    slowest_hash: Duration,
 }
 
 impl Class {
@@ -78,7 +81,7 @@ impl Class {
 impl<J> HashQueue<J> {
     pub(crate) fn new(threads: u32) -> Self {
         let lanes = std::array::from_fn(|_| Lane { jobs: VecDeque::new(), needed: 0 });
-        HashQueue { lanes, cursor: 0, threads, hash_time: INITIAL_HASH_TIME }
+        HashQueue { lanes, cursor: 0, threads, hash_time: INITIAL_HASH_TIME, slowest_hash: INITIAL_HASH_TIME }
     }
 
     /// Returns false if the job is rejected. That does not depend on `purpose`, which must stay secret.
@@ -117,6 +120,12 @@ impl<J> HashQueue<J> {
     pub(crate) fn record_hash_time(&mut self, elapsed: Duration) {
         let max = WAIT_MAX.min(self.hash_time.max(INITIAL_HASH_TIME) * OUTLIER_FACTOR);
         self.hash_time = (self.hash_time * 7 + elapsed.min(max)) / 8;
+        self.slowest_hash = self.slowest_hash.max(elapsed);
+    }
+
+    /// Returns a time within which a password is checked against any hash seen so far, unless the node is overloaded.
+    pub(crate) fn rejection_time(&self) -> Duration {
+        REJECTION_TIME_MAX.min(DECOY_WAIT_MAX + self.slowest_hash)
     }
 
     fn expected_wait(&self, class: Class) -> Duration {
@@ -189,6 +198,16 @@ mod tests {
             (0..costly).for_each(|_| queue.record_hash_time(Duration::from_secs(3)));
             assert_eq!((0..50).filter(|job| queue.push(*job, Mqtt, Needed, Instant::now())).count(), expected);
         }
+    }
+
+    #[test]
+    fn the_rejection_time_covers_the_slowest_hash_up_to_a_limit() {
+        let mut queue = HashQueue::<()>::new(1);
+        let times = [400, 1, 5000].map(|ms| {
+            queue.record_hash_time(Duration::from_millis(ms));
+            queue.rejection_time().as_millis()
+        });
+        assert_eq!(times, [650, 650, 1000]);
     }
 
     #[test]
