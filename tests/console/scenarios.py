@@ -239,6 +239,9 @@ def manages_device_identities(t):
     t.browser.click("Edit identity pump-1")
     t.browser.submit("Save", enabled=True)
     t.browser.shows("table", "Disabled")
+    t.browser.click("Edit identity pump-1")
+    t.browser.submit("Save", keyless=True)
+    t.browser.shows("table", "No keys")
 
 
 def repairs_a_stuck_sink(t) -> None:

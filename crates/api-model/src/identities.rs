@@ -17,6 +17,9 @@ pub struct DeviceIdentities {
 pub struct DeviceIdentity {
     pub client_id: String,
     pub enabled: bool,
+    /// Present and true if the identity has no keys. It then only labels a device that has other credentials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyless: Option<bool>,
     /// In Base64. Only responses that reveal keys have this field and the next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub primary_key: Option<String>,
@@ -25,6 +28,9 @@ pub struct DeviceIdentity {
     #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub properties: Vec<UserProperty>,
     pub created_at: u64,
+    /// Which logins the change cuts off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// An identity to create or update. An omitted field keeps its stored value; a new identity gets random keys.
@@ -36,6 +42,10 @@ pub struct GivenIdentity {
     pub client_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
+    /// If true, a new identity gets no keys, and does not reserve its client id. A PUT also deletes existing keys; an
+    /// import never does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyless: Option<bool>,
     /// 16 to 128 bytes, in Base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub primary_key: Option<String>,
@@ -50,6 +60,9 @@ pub struct GivenIdentity {
     /// Ignored, so that a response is a valid body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<u64>,
+    /// Ignored too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
@@ -64,6 +77,9 @@ pub struct Imported {
     pub created: u64,
     pub updated: u64,
     pub unchanged: u64,
+    /// Which logins the import cuts off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// One device identity per line, each as in `PUT /api/v1/device-identities/{client_id}` and with `client_id`.

@@ -69,6 +69,14 @@ impl KeyUpdate {
 }
 
 impl IdentityUpdate {
+    /// Returns true if a new identity would get no keys.
+    #[must_use]
+    pub fn is_keyless(&self) -> bool {
+        [&self.primary_key, &self.secondary_key]
+            .into_iter()
+            .all(|(KeyUpdate::Set(key) | KeyUpdate::Initial(key))| key.reveal().is_none())
+    }
+
     /// Returns the identity that results from this update.
     #[must_use]
     pub fn resolve(self, stored: Option<&Identity>, now_ms: u64) -> Identity {

@@ -46,7 +46,7 @@ fn an_update_keeps_what_it_omits_and_only_disabling_or_deleting_disconnects() {
         assert_eq!(apply(state, "car", change, u64::MAX), expected);
     }
     let stored = state.get(&id("car")).unwrap();
-    assert_eq!((stored.primary_key.reveal()[0], stored.secondary_key.reveal()[0]), (1, 3));
+    assert_eq!((stored.primary_key.reveal().unwrap()[0], stored.secondary_key.reveal().unwrap()[0]), (1, 3));
     assert_eq!((stored.properties.len(), stored.created_at_ms), (1, 7));
     assert_eq!(apply(state, "car", IdentityChange::Delete, 0), (Outcome::Deleted, true));
     assert_eq!(apply(state, "car", IdentityChange::Delete, 0), (Outcome::NotFound, false));

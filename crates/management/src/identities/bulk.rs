@@ -1,7 +1,7 @@
 //! Imports and exports device identities as JSON Lines. Both stream the data, and each writes one audit record.
 
 use super::{
-    FULL, INVALID,
+    FULL, INVALID, effects,
     json::{into_update, new_client_id, with_keys},
     require_format,
 };
@@ -19,7 +19,7 @@ use rollcall_http_gateway::{
     request::body::strip_bom,
     response::{JSON_LINES, json, uncached_response},
 };
-use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityPageQuery, Precondition};
+use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityPageQuery, KeyUpdate, Precondition};
 use rollcall_resources::decode_json;
 use rollcall_types::{ClientId, PartitionId};
 use std::{sync::Arc, time::Duration};
@@ -54,6 +54,8 @@ struct Import<'a> {
     batch: Vec<(ClientId, IdentityChange)>,
     batch_bytes: usize,
     line_number: u64,
+    /// The number of identities that got random keys.
+    generated: usize,
 }
 
 /// Creates or updates the identities in the body. It stops at the first invalid line; the lines before it are imported.
@@ -65,13 +67,20 @@ struct Import<'a> {
 )]
 pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let mut payload = request.take_payload();
-    let mut import =
-        Import { call, totals: api::Imported::default(), batch: Vec::new(), batch_bytes: 0, line_number: 0 };
+    let mut import = Import {
+        call,
+        totals: api::Imported::default(),
+        batch: Vec::new(),
+        batch_bytes: 0,
+        line_number: 0,
+        generated: 0,
+    };
     let Err(Stopped(problem, cause)) = import.run(&mut payload).await else {
+        import.totals.warnings.extend(effects::reservation_warning(call, import.generated));
         return Ok(json(StatusCode::OK, &import.totals));
     };
     let _rest = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = payload.next().await {} }).await;
-    let api::Imported { created, updated, unchanged } = import.totals;
+    let api::Imported { created, updated, unchanged, .. } = import.totals;
     let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
     Ok(problem.response_with_detail(&format!(
         "{cause}; {} identities were imported before that, and importing them again is safe",
@@ -117,6 +126,7 @@ impl Import<'_> {
     async fn commit(&mut self) -> Result<(), Stopped> {
         let (batch, mut attempt) = (std::mem::take(&mut self.batch), 1);
         self.batch_bytes = 0;
+        effects::check_format(self.call, &batch)?;
         let outcomes = loop {
             match self.call.in_runtime(self.call.deps.identities.change(batch.clone())).await {
                 Err(_) if attempt < BATCH_ATTEMPTS => attempt += 1,
@@ -127,6 +137,8 @@ impl Import<'_> {
         self.totals.created += count(IdentityOutcome::Created);
         self.totals.updated += count(IdentityOutcome::Updated);
         self.totals.unchanged += count(IdentityOutcome::Unchanged);
+        self.generated += effects::count_generated(&batch, &outcomes);
+        effects::disconnect_disabled(self.call, &batch, &outcomes).await?;
         if count(IdentityOutcome::Full) > 0 { Err(FULL.into()) } else { Ok(()) }
     }
 }
@@ -147,7 +159,7 @@ fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientI
         Err(error) => format!("invalid JSON at column {}; each line must be one JSON object", error.column()),
     })?;
     let client_id = new_client_id(given.client_id.as_deref().unwrap_or_default(), client_id_bytes_max)?;
-    Ok(Some((client_id, IdentityChange::Put(into_update(given, Precondition::None)?))))
+    Ok(Some((client_id, IdentityChange::Put(into_update(given, Precondition::None, KeyUpdate::Initial)?))))
 }
 
 /// Downloads all device identities with their keys, in the format that an import accepts.

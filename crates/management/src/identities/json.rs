@@ -10,14 +10,17 @@ use rollcall_types::ClientId;
 const CLIENT_ID_BYTES_MAX: usize = 1024;
 
 pub(crate) fn without_keys(client_id: &ClientId, identity: Identity) -> api::DeviceIdentity {
+    let keyless = (!identity.has_keys()).then_some(true);
     let properties = identity.properties.into_iter().map(|(name, value)| api::UserProperty { name, value });
     api::DeviceIdentity {
         client_id: client_id.as_str().to_owned(),
         enabled: identity.enabled,
+        keyless,
         primary_key: None,
         secondary_key: None,
         properties: properties.collect(),
         created_at: identity.created_at_ms,
+        warnings: Vec::new(),
     }
 }
 
@@ -32,6 +35,7 @@ pub(super) fn summary(given: &api::GivenIdentity) -> String {
     let replaces = |name, key: &Option<String>| key.is_some() || given.regenerate.contains(&name);
     let parts = [
         given.enabled.map(|enabled| if enabled { "enabled" } else { "disabled" }),
+        (given.keyless == Some(true)).then_some("keyless"),
         replaces(api::KeyName::PrimaryKey, &given.primary_key).then_some("primary_key"),
         replaces(api::KeyName::SecondaryKey, &given.secondary_key).then_some("secondary_key"),
         given.properties.as_ref().map(|_| "properties"),
@@ -39,11 +43,19 @@ pub(super) fn summary(given: &api::GivenIdentity) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// Validates the fields. The error never quotes a key.
-pub(super) fn into_update(given: api::GivenIdentity, only_if: Precondition) -> Result<IdentityUpdate, String> {
+/// Validates the fields. The error never quotes a key. `keyless` decides whether that field replaces stored keys.
+pub(super) fn into_update(
+    given: api::GivenIdentity,
+    only_if: Precondition,
+    keyless: fn(DeviceKey) -> KeyUpdate,
+) -> Result<IdentityUpdate, String> {
     let key = |field, name, encoded: Option<String>| {
         let random = || DeviceKey::from(rand::random::<[u8; 32]>());
         match (encoded, given.regenerate.contains(&name)) {
+            (None, false) if given.keyless == Some(true) => Ok(keyless(DeviceKey::absent(rand::random()))),
+            _ if given.keyless == Some(true) => {
+                Err(format!("{field}: a keyless identity cannot have a key; omit keyless"))
+            }
             (None, false) => Ok(KeyUpdate::Initial(random())),
             (None, true) => Ok(KeyUpdate::Set(random())),
             (Some(_), true) => Err(format!("{field}: either give the key or regenerate it")),

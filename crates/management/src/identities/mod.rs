@@ -1,6 +1,7 @@
 //! Endpoints for device identities. Every response that contains keys requires role `admin` and is audited.
 
 pub(super) mod bulk;
+mod effects;
 mod json;
 
 use crate::{call::Call, clients::path_client_id, condition, json_body::body};
@@ -14,7 +15,8 @@ use rollcall_cluster::{AuditAction, ClusterState, Condition};
 use rollcall_contracts::IdentitiesUnavailable;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_identities::{
-    IDENTITIES_FORMAT, Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, Precondition,
+    IDENTITIES_FORMAT, Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate,
+    Precondition,
 };
 use rollcall_types::{ClientId, PartitionId};
 
@@ -24,7 +26,7 @@ const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARTITION_CONCURRENCY: usize = 32;
 const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, after and limit";
-const BODY_ERROR: &str = "the body must be {\"enabled\":true,\"primary_key\":\"…\",\"secondary_key\":\"…\",\"regenerate\":[\"primary_key|secondary_key\"],\"properties\":[{\"name\":\"…\",\"value\":\"…\"}]}; all fields are optional";
+const BODY_ERROR: &str = "the body must be {\"enabled\":true,\"keyless\":false,\"primary_key\":\"…\",\"secondary_key\":\"…\",\"regenerate\":[\"primary_key|secondary_key\"],\"properties\":[{\"name\":\"…\",\"value\":\"…\"}]}; all fields are optional";
 
 const INVALID: Problem = Problem::invalid("invalid_identity", "the device identity is invalid");
 const NOT_FOUND: Problem =
@@ -138,12 +140,15 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
         return Err(INVALID.with_detail("the client_id in the body does not match the one in the path"));
     }
     let summary = summary(&given);
-    let checked =
-        new_client_id(text, call.worker.client_id_bytes_max).and_then(|id| Ok((id, into_update(given, only_if)?)));
+    let checked = new_client_id(text, call.worker.client_id_bytes_max)
+        .and_then(|id| Ok((id, into_update(given, only_if, KeyUpdate::Set)?)));
     let (client_id, update) = match checked {
         Ok(valid) => valid,
         Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
     };
+    require_format(call)?;
+    let before = call.in_runtime(call.deps.identities.usage(&client_id)).await?;
+    let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
     let status =
         match change(call, &client_id, IdentityChange::Put(update), AuditAction::PutDeviceIdentity, &summary).await? {
             IdentityOutcome::Created => StatusCode::CREATED,
@@ -151,7 +156,10 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
             IdentityOutcome::Full => return Err(FULL),
             IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
         };
-    Ok(json(status, &with_keys(&client_id, find(call, &client_id).await?)))
+    let identity = find(call, &client_id).await?;
+    let warnings =
+        Vec::from_iter(effects::reservation_warning(call, usize::from(has_other_login && identity.has_keys())));
+    Ok(json(status, &api::DeviceIdentity { warnings, ..with_keys(&client_id, identity) }))
 }
 
 /// Deletes a device identity, and disconnects the device.
@@ -178,7 +186,10 @@ async fn change(
     summary: &str,
 ) -> Result<IdentityOutcome, Problem> {
     require_format(call)?;
+    let changes = [(client_id.clone(), change)];
+    effects::check_format(call, &changes)?;
     call.record_audit(action, client_id.as_str(), summary).await?;
-    let outcomes = call.in_runtime(call.deps.identities.change(vec![(client_id.clone(), change)])).await?;
+    let outcomes = call.in_runtime(call.deps.identities.change(changes.to_vec())).await?;
+    effects::disconnect_disabled(call, &changes, &outcomes).await?;
     Ok(outcomes.first().copied().ok_or(IdentitiesUnavailable)?)
 }

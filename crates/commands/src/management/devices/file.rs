@@ -19,6 +19,7 @@ const ERRORS_MAX: usize = 20;
 struct Line {
     client_id: String,
     enabled: Option<bool>,
+    keyless: Option<bool>,
     primary_key: Option<String>,
     secondary_key: Option<String>,
     properties: Option<Vec<UserProperty>>,
@@ -42,14 +43,17 @@ enum Column {
 pub(super) struct Upload {
     /// JSON Lines. Each identity is on the same line as in the file, so that the node's errors name the right one.
     pub(super) body: Vec<u8>,
+    /// The number of lines for which a new identity would get random keys.
+    pub(super) generating: usize,
+    keyless: bool,
     lines: usize,
     line_of_client: HashMap<String, usize>,
 }
 
 impl Upload {
-    /// The errors name their lines, and never quote a key.
-    pub(super) fn from_text(text: &str) -> Result<Upload, Vec<String>> {
-        let mut upload = Upload::default();
+    /// The errors name their lines, and never quote a key. `keyless` is the default for lines without keys.
+    pub(super) fn from_text(text: &str, keyless: bool) -> Result<Upload, Vec<String>> {
+        let mut upload = Upload { keyless, ..Upload::default() };
         let mut add =
             |line: Result<(usize, Line), String>| line.and_then(|(number, line)| upload.add(number, line)).err();
         let errors: Vec<_> = if text.trim_start().starts_with(['{', '[']) {
@@ -77,10 +81,14 @@ impl Upload {
         }
         self.body.extend(std::iter::repeat_n(b'\n', number.saturating_sub(self.lines.max(1))));
         self.lines = number;
-        let Line { client_id, enabled, primary_key, secondary_key, properties, .. } = line;
+        let Line { client_id, enabled, keyless, primary_key, secondary_key, properties, .. } = line;
+        let has_no_key = primary_key.is_none() && secondary_key.is_none();
+        let keyless = keyless.or((self.keyless && has_no_key).then_some(true));
+        self.generating += usize::from(has_no_key && keyless != Some(true));
         let identity = GivenIdentity {
             client_id: Some(client_id),
             enabled,
+            keyless,
             primary_key,
             secondary_key,
             properties,
@@ -97,6 +105,9 @@ impl Line {
         }
         for (field, key) in [("primary_key", &self.primary_key), ("secondary_key", &self.secondary_key)] {
             let Some(key) = key else { continue };
+            if self.keyless == Some(true) {
+                return Err(format!("a keyless identity cannot have a {field}"));
+            }
             let bytes = STANDARD.decode(key).map_err(|_| format!("{field} is not valid Base64"))?;
             DeviceKey::new(&bytes).map_err(|error| format!("{field}: {error}"))?;
         }
@@ -108,7 +119,7 @@ impl Line {
 fn parse_json(number: usize, text: &str) -> Result<(usize, Line), String> {
     // The parser's own message may quote a key.
     serde_json::from_str(text.trim_start_matches('\u{feff}')).map(|line| (number, line)).map_err(|error| {
-        let fields = "client_id and optionally enabled, primary_key, secondary_key and properties";
+        let fields = "client_id and optionally enabled, keyless, primary_key, secondary_key and properties";
         format!("line {number}, column {}: each line must be one JSON object with {fields}", error.column())
     })
 }
@@ -170,7 +181,7 @@ mod tests {
     const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZg==";
 
     fn convert(text: &str) -> Result<String, Vec<String>> {
-        Upload::from_text(text).map(|upload| String::from_utf8_lossy(&upload.body).into_owned())
+        Upload::from_text(text, false).map(|upload| String::from_utf8_lossy(&upload.body).into_owned())
     }
 
     #[test]
@@ -184,6 +195,15 @@ mod tests {
             Ok(body.clone())
         );
         assert_eq!(convert(&body.replace('\n', "\r\n")), Ok(body));
+    }
+
+    #[test]
+    fn keyless_applies_only_to_rows_without_keys() {
+        for (keyless, expected) in [(false, (1, 0)), (true, (0, 1))] {
+            let upload = Upload::from_text(&format!("client_id,secondary_key\na,{KEY}\nb,"), keyless).unwrap();
+            assert_eq!((upload.generating, String::from_utf8_lossy(&upload.body).matches("keyless").count()), expected);
+        }
+        assert!(convert(&format!(r#"{{"client_id":"a","keyless":true,"primary_key":"{KEY}"}}"#)).is_err());
     }
 
     #[test]

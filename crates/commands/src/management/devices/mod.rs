@@ -31,9 +31,11 @@ pub enum DevicesCommand {
     Keys(DeviceArguments),
     /// Replace one key with a random one, and print both. The device stays connected.
     Rotate(RotateArguments),
+    /// Delete both keys and keep the properties. The device can then log in with other credentials.
+    RemoveKeys(DeviceArguments),
     /// Let a disabled device connect again.
     Enable(DeviceArguments),
-    /// Disconnect a device and reject its logins.
+    /// Disconnect a device and reject its client id, with any credentials.
     Disable(DeviceArguments),
     /// Delete an identity, and disconnect its device.
     Remove(DeviceArguments),
@@ -71,9 +73,12 @@ pub struct DeviceArguments {
 pub struct AddArguments {
     #[command(flatten)]
     device: DeviceArguments,
-    /// A user property to add to every message of the device. Can be repeated.
+    /// A label for fleets. It is also added to the messages of a device with a token. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
     property: Vec<UserProperty>,
+    /// Generate no keys, to label a device that logs in with a password or a certificate.
+    #[arg(long)]
+    keyless: bool,
 }
 
 #[derive(Args, Debug)]
@@ -103,8 +108,12 @@ pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
         DevicesCommand::Keys(device) => {
             print(device, &Api::new(&device.api)?.read(&format!("device-keys/{}", encode_segment(&device.id)))?)
         }
-        DevicesCommand::Add(AddArguments { device, property }) => {
-            let body = GivenIdentity { properties: Some(property.clone()), ..GivenIdentity::default() };
+        DevicesCommand::Add(AddArguments { device, property, keyless }) => {
+            let body = GivenIdentity {
+                properties: Some(property.clone()),
+                keyless: keyless.then_some(true),
+                ..GivenIdentity::default()
+            };
             print(device, &put(device, ("If-None-Match", "already has an identity"), &body)?)
         }
         DevicesCommand::Rotate(RotateArguments { device, key }) => {
@@ -114,6 +123,9 @@ pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
             };
             let body = GivenIdentity { regenerate: vec![field], ..GivenIdentity::default() };
             print(device, &put(device, MUST_EXIST, &body)?)
+        }
+        DevicesCommand::RemoveKeys(device) => {
+            print(device, &put(device, MUST_EXIST, &GivenIdentity { keyless: Some(true), ..GivenIdentity::default() })?)
         }
         DevicesCommand::Enable(device) => set_enabled(device, true),
         DevicesCommand::Disable(device) => set_enabled(device, false),
@@ -167,12 +179,14 @@ fn row(identity: &DeviceIdentity) -> Vec<String> {
 }
 
 fn print(device: &DeviceArguments, received: &Received<DeviceIdentity>) -> Result<(), Failure> {
+    transfer::print_warnings(&received.body.warnings);
     if device.api.json {
         return output::json(&received.json);
     }
     let identity = &received.body;
     let keys = [("primary_key", &identity.primary_key), ("secondary_key", &identity.secondary_key)];
     let keys = keys.map(|(name, key)| (name, key.clone().unwrap_or_default()));
+    let keys = keys.into_iter().chain((identity.keyless == Some(true)).then(|| ("keys", "none".to_owned())));
     let mut fields = HEADER.into_iter().zip(row(identity)).chain(keys).filter(|(_, value)| !value.is_empty());
     fields.try_for_each(|(name, value)| output::line(format_args!("{name:<15}{}", printable(&value))))
 }

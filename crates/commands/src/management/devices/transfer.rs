@@ -34,6 +34,9 @@ pub struct ImportArguments {
     /// Only check the file.
     #[arg(long)]
     dry_run: bool,
+    /// Generate no keys, to label devices that log in with a password or a certificate. Stored keys stay.
+    #[arg(long)]
+    keyless: bool,
     #[command(flatten)]
     api: ManagementArguments,
 }
@@ -50,11 +53,17 @@ pub struct ExportArguments {
     api: ManagementArguments,
 }
 
+pub(super) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        output::print_stderr(format_args!("warning: {}", output::printable(warning)));
+    }
+}
+
 fn streaming_api(arguments: &ManagementArguments) -> Result<Api, Failure> {
     Api::streaming(arguments, IDLE_TIMEOUT)
 }
 
-fn read_and_check(path: &Path) -> Result<Upload, Failure> {
+fn read_and_check(path: &Path, keyless: bool) -> Result<Upload, Failure> {
     let (name, mut bytes) = (path.display(), Vec::new());
     let mut read = |file: &mut dyn Read| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
     let size = match path == Path::new(STANDARD_STREAM) {
@@ -65,16 +74,23 @@ fn read_and_check(path: &Path) -> Result<Upload, Failure> {
         return Err(Failure::new(format!("{name} is larger than 2 GiB; split it")));
     }
     let text = decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
-    Upload::from_text(&text).map_err(|errors| {
+    Upload::from_text(&text, keyless).map_err(|errors| {
         let errors = errors.into_iter().map(|error| format!("{name}: {error}"));
         Failure::from_messages(errors.chain(["nothing was imported".to_owned()]).collect())
     })
 }
 
 pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
-    let (upload, as_json) = (read_and_check(&arguments.file)?, arguments.api.json);
+    let (upload, as_json) = (read_and_check(&arguments.file, arguments.keyless)?, arguments.api.json);
     if arguments.dry_run {
         let count = upload.count();
+        if upload.generating > 0 {
+            print_warnings(&[format!(
+                "{} of {count} identities would get random keys if they are new. With the authenticator device_secret, \
+                 keys reserve the client id; to only label devices, use --keyless",
+                upload.generating
+            )]);
+        }
         return output::print_result(as_json, &json!({ "valid": count }), format_args!("{count} identities are valid"));
     }
     let bytes = upload.body.len() as u64;
@@ -86,7 +102,8 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     progress.finish_and_clear();
     let totals: Received<Imported> =
         serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))?;
-    let Imported { created, updated, unchanged } = totals.body;
+    let Imported { created, updated, unchanged, warnings } = totals.body;
+    print_warnings(&warnings);
     output::print_result(
         as_json,
         &totals.json,

@@ -1,4 +1,4 @@
-// Device identities: a pair of keys for each client id.
+// Device identities: the properties and keys of each client id.
 
 import { ApiError, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
@@ -14,8 +14,9 @@ import { parseProperties } from "../messages/publish_form.js";
 const propertyLines = ({ properties }) => properties.map(({ name, value }) => `${name}=${value}`).join("\n");
 
 /** @param {Api.DeviceIdentity} identity */
-function showKeys({ client_id, primary_key, secondary_key }) {
-  showDetails(`Keys of ${client_id}`, html`<p>Primary key</p><pre class="secret">${primary_key}</pre><p>Secondary key</p><pre class="secret">${secondary_key}</pre>`);
+function showKeys({ client_id, primary_key, secondary_key, warnings = [] }) {
+  showDetails(`Keys of ${client_id}`, html`${warnings.map((warning) => html`<p role="alert">${warning}</p>`)}
+    <p>Primary key</p><pre class="secret">${primary_key ?? "none"}</pre><p>Secondary key</p><pre class="secret">${secondary_key ?? "none"}</pre>`);
 }
 
 /**
@@ -40,21 +41,23 @@ function edit(identity) {
     fields: [
       { name: "client_id", label: "Client id", required: true, disabled: Boolean(identity) },
       { name: "enabled", label: "Enabled", type: "checkbox", hint: "Disabling an identity disconnects its device." },
-      { name: "properties", label: "Properties", type: "textarea", hint: "One name=value per line. They are added to the device's messages." },
+      { name: "properties", label: "Properties", type: "textarea", hint: "One name=value per line. Fleets select by them, and they are added to the messages of a device with a token." },
+      { name: "keyless", label: "No keys", type: "checkbox", hint: "For a device with a password or a certificate, which keys can lock out. Existing keys are deleted." },
       ...rotation,
       { name: "primary_key", label: "Primary key", hint, advanced: true },
       { name: "secondary_key", label: "Secondary key", hint, advanced: true },
     ],
     initial,
-    async submit({ client_id, enabled, properties, regenerate, primary_key, secondary_key }) {
+    async submit({ client_id, enabled, properties, keyless, regenerate, primary_key, secondary_key }) {
       const path = /** @type {const} */ (`device-identities/${segment(client_id)}`);
       if (!identity) await requireAbsent(path);
+      const needsKeys = identity?.keyless && !keyless && !primary_key && !secondary_key;
       /** @type {Api.GivenIdentity} */
-      const keys = { regenerate, primary_key: primary_key || undefined, secondary_key: secondary_key || undefined };
+      const keys = { keyless: keyless || undefined, regenerate: needsKeys ? ["primary_key", "secondary_key"] : regenerate, primary_key: primary_key || undefined, secondary_key: secondary_key || undefined };
       /** @type {Api.GivenIdentity} */
       const body = { enabled, properties: properties === initial.properties ? undefined : parseProperties(properties), ...keys };
       const saved = await request(path, { method: "PUT", body });
-      if (!identity || regenerate?.length) showKeys(saved);
+      if (!saved.keyless && (!identity || identity.keyless || regenerate?.length)) showKeys(saved);
       return `Saved identity ${client_id}.`;
     },
   });
@@ -64,7 +67,7 @@ function edit(identity) {
 export function Identities({ params }) {
   const pages = useList("device-identities", { field: "device_identities", params: { prefix: params.prefix } });
   return html`
-    <${Page} title="Device identities" intro="A device signs its tokens with its own key. This needs the authenticator device_secret."
+    <${Page} title="Device identities" intro="An identity labels a device. With keys and the authenticator device_secret, the device also signs its own tokens."
       actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => edit()}>Create identity<//>`}>
       <${Card}>
         <${Filters} fields=${[{ name: "prefix", label: "Client id starts with" }]} params=${params} />
@@ -78,7 +81,7 @@ export function Identities({ params }) {
             ["Properties", (one) => code(propertyLines(one))],
             ["Created", ({ created_at }) => time(created_at), "nowrap"],
             ["Actions", (one) => html`
-              <${Button} needs="admin" aria-label="Keys of ${one.client_id}" onClick=${() => request(`device-keys/${segment(one.client_id)}`).then(showKeys)}>Keys<//>
+              ${one.keyless ? badge("plain", "No keys") : html`<${Button} needs="admin" aria-label="Keys of ${one.client_id}" onClick=${() => request(`device-keys/${segment(one.client_id)}`).then(showKeys)}>Keys<//>`}
               <${Button} needs="admin" aria-label="Edit identity ${one.client_id}" onClick=${() => edit(one)}>Edit<//>
               <${DeleteButton} path="device-identities/${segment(one.client_id)}" what="identity ${one.client_id}" effect="The device is disconnected, and its keys are deleted permanently." />`, "actions"],
           ],
