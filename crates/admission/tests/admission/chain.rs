@@ -204,3 +204,26 @@ async fn a_blocked_address_cannot_fill_the_queue_of_the_database() {
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     assert_eq!(logins.iter_mut().position(|login| login.as_mut().poll(&mut context).is_ready()), Some(64));
 }
+
+#[tokio::test(start_paused = true)]
+async fn with_a_database_all_rejections_take_the_same_time_and_logins_do_not_wait() {
+    let admission = chained(vec![ChainEntry::external(Arc::new(Database))]);
+    let mut times = Vec::new();
+    for (username, password) in [("car", "secret"), ("car", "guess"), ("unknown", "guess")] {
+        let began = tokio::time::Instant::now();
+        assert_eq!(of(&admission, username, password).await.is_ok(), password == "secret");
+        times.push(began.elapsed().as_millis());
+    }
+    assert!(times[0] == 0 && times[1] >= 250 && times[1].abs_diff(times[2]) <= 1, "{times:?}");
+}
+
+#[tokio::test]
+async fn a_user_that_is_created_again_with_the_same_hash_gets_a_new_account() {
+    let (users, admission) = admission(AdmissionConfig::default());
+    let log_in = async || mqtt(&admission, Some("user0"), Some(b"secret0"), HERE).await.unwrap();
+    let before = log_in().await;
+    users.remove("user0");
+    users.put("user0", "secret0", rollcall_cluster::Role::Client);
+    let after = log_in().await;
+    assert_eq!((admission.is_deleted(&before), admission.is_deleted(&after)), (true, false));
+}

@@ -162,3 +162,12 @@ fn a_point_to_point_topic_cannot_bypass_the_read_rules() {
     assert_decisions(&plan, &cases);
     assert!(findings(&plan).contains("+/p2p/+/#"));
 }
+
+#[test]
+fn a_line_that_names_p2p_allows_it_unless_another_denies_it() {
+    let files =
+        MemoryFiles(&[("acl", "user writer\ntopic write +/p2p/#\ntopic deny home/+/lock\ntopic deny shop/#\n")]);
+    let plan = plan(&files, &Input { acl: Some("acl".as_ref()), ..Input::default() }).unwrap();
+    let cases = [("home/p2p/lamp", true), ("home/p2p/lock", false), ("shop/p2p/lamp", false), ("shop/p2p", false)];
+    assert_decisions(&plan, &cases.map(|(topic, allowed)| ("writer", Action::Pub, topic, allowed)));
+}
