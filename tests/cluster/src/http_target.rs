@@ -19,6 +19,7 @@ type Respond = Box<dyn FnMut(&Request) -> Option<u16> + Send>;
 struct State {
     respond: Respond,
     accepted: Vec<Request>,
+    json_body: String,
 }
 
 pub struct HttpTarget {
@@ -32,7 +33,11 @@ impl HttpTarget {
     pub fn start(ip: std::net::IpAddr) -> Self {
         let listener = TcpListener::bind((ip, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let state = Arc::new(Mutex::new(State { respond: Box::new(|_| Some(200)), accepted: Vec::new() }));
+        let state = Arc::new(Mutex::new(State {
+            respond: Box::new(|_| Some(200)),
+            accepted: Vec::new(),
+            json_body: String::new(),
+        }));
         let shared = Arc::downgrade(&state);
         thread::spawn(move || {
             for stream in listener.incoming().flatten().take_while(|_| shared.strong_count() > 0) {
@@ -50,6 +55,10 @@ impl HttpTarget {
 
     pub fn respond_with(&self, respond: impl FnMut(&Request) -> Option<u16> + Send + 'static) {
         self.state.as_ref().unwrap().lock().unwrap().respond = Box::new(respond);
+    }
+
+    pub fn set_json_body(&self, body: String) {
+        self.state.as_ref().unwrap().lock().unwrap().json_body = body;
     }
 
     /// Removes and returns the requests that got a 2xx status, in order.
@@ -72,16 +81,18 @@ fn serve(mut stream: TcpStream, state: &Weak<Mutex<State>>) -> io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     loop {
         let request = read_request(&mut reader)?;
-        let status = {
+        let (status, body) = {
             let state = state.upgrade().ok_or(io::ErrorKind::NotConnected)?;
             let mut state = state.lock().unwrap();
             let status = (state.respond)(&request);
             state.accepted.extend(status.filter(|status| *status < 300).map(|_| request));
-            status
+            (status, state.json_body.clone())
         };
         let Some(status) = status else { continue };
         let retry_after = if status == 429 { "Retry-After: 1\r\n" } else { "" };
-        stream.write_all(format!("HTTP/1.1 {status} Status\r\n{retry_after}Content-Length: 0\r\n\r\n").as_bytes())?;
+        let content_type = if body.is_empty() { "" } else { "Content-Type: application/json\r\n" };
+        let headers = format!("{retry_after}{content_type}Content-Length: {}\r\n", body.len());
+        stream.write_all(format!("HTTP/1.1 {status} Status\r\n{headers}\r\n{body}").as_bytes())?;
     }
 }
 

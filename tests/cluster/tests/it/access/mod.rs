@@ -1,12 +1,14 @@
 //! Users, policies and block rules are changed at one node, hold at once on all, and act on who is connected already.
 
 pub(crate) mod authenticators;
+mod client_ids;
 mod deleted_users;
 pub(crate) mod device_identities;
 mod flood;
 mod imported_users;
 pub(crate) mod limits;
 mod login_refresh;
+mod one_decision;
 mod open_files;
 mod password_verifiers;
 mod policies;

@@ -13,7 +13,7 @@ use rollcall_test_servers::{DATABASE, Postgres, PostgresOptions, TlsIdentity, US
 use std::{net::SocketAddr, path::Path};
 
 /// Writes the PEM files, and returns the configuration keys that name them.
-fn tls_keys(folder: &Path, own: &Identity, ca: (&str, &str)) -> String {
+pub(crate) fn tls_keys(folder: &Path, own: &Identity, ca: (&str, &str)) -> String {
     let keys = [("cert_file", own.certificate.as_str()), ("key_file", own.key.as_str()), ca].map(|(key, pem)| {
         std::fs::write(folder.join(key), pem).unwrap();
         format!("{key} = '{}'\n", folder.join(key).display())

@@ -1,8 +1,8 @@
 //! Every authenticator of one node, in all versions of MQTT, with credentials that are right, wrong, expired and absent;
 //! and what follows from them on an open connection.
 
-mod backends;
-mod world;
+pub(super) mod backends;
+pub(super) mod world;
 
 use crate::common::assert_closed;
 use crate::presence::events::{next_event, text, watcher};

@@ -34,13 +34,13 @@ fn params(name: &str) -> CertificateParams {
     params
 }
 
-pub(super) fn authority(name: &str) -> Issuer {
+pub(crate) fn authority(name: &str) -> Issuer {
     let mut params = params(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-pub(super) fn identity(of: &Issuer, name: &str) -> Identity {
+pub(crate) fn identity(of: &Issuer, name: &str) -> Identity {
     let key = KeyPair::generate().unwrap();
     let certificate = params(name).signed_by(&key, of).unwrap().pem();
     Identity { certificate, key: key.serialize_pem() }
