@@ -18,6 +18,8 @@ mod contents;
 mod decoding;
 mod fill_report;
 mod limits;
+mod loss_reason;
+mod losses;
 mod outcome;
 mod parts;
 mod query;
@@ -44,6 +46,8 @@ pub use command::{
 };
 pub use contents::counted_bytes;
 pub use fill_report::{Fill, FillReport, QueueFill};
+pub use loss_reason::LossReason;
+pub use losses::{Loss, LossSubject};
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
 pub use parts::patterns::{FOLD_THRESHOLD, GROUP_PATTERNS_MAX};
 pub use query::{

@@ -10,6 +10,7 @@ use rollcall_types::{ClientId, ClusterTime, LogIndex, NodeId};
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::command::{Attachment, Batch, Command, InboxLimits, InboxMaintenance, Operation, Step};
+use crate::losses::{Loss, UnreportedLosses};
 use crate::outcome::{Outcome, StepOutcome};
 use crate::parts::clients::ClientIndex;
 use crate::parts::drops::DropReport;
@@ -48,6 +49,9 @@ pub struct InboxState {
     /// A scratch buffer for topic matches, reused to avoid allocations. Empty between messages.
     pub(crate) matches: Vec<(Slot, Options)>,
     pub(crate) spool_appends: Vec<SpoolAppend>,
+    pub(crate) losses: UnreportedLosses,
+    /// For each shared subscription with parked messages, the last member whose session left some. Not stored.
+    pub(crate) parked_by: BTreeMap<Arc<str>, ClientId>,
 }
 
 impl InboxState {
@@ -105,6 +109,7 @@ impl InboxState {
     /// indexes. The group's time never decreases.
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Vec<StepOutcome> {
         self.spool_appends.clear();
+        self.losses.begin_entry();
         self.stored.index = index;
         self.stored.time = self.stored.time.max(command.now);
         self.stored.epochs.rotate_if_due(self.stored.time);
@@ -115,7 +120,9 @@ impl InboxState {
             outcomes.push(match step {
                 Step::Batch(batch) => self.apply_batch(batch, place),
                 Step::Maintenance(step) => {
-                    StepOutcome::Maintenance(self.apply_maintenance(step, place).unwrap_or(Outcome::Stale))
+                    let outcome = self.apply_maintenance(step, place).unwrap_or(Outcome::Stale);
+                    self.losses.end_step(None, &mut self.stored.spools.losses);
+                    StepOutcome::Maintenance(outcome)
                 }
             });
             step.for_each_message(|_| place.ordinal += 1);
@@ -125,12 +132,20 @@ impl InboxState {
         outcomes
     }
 
+    /// Returns what the commands of the last entry have discarded. Only the replica that responds to them calls this.
+    pub fn take_losses(&mut self) -> Vec<(Loss, u64)> {
+        self.losses.take()
+    }
+
     fn apply_batch(&mut self, batch: &Batch, mut place: LogPosition) -> StepOutcome {
         if self.fenced_up_to(batch.owner.node) >= Some(batch.owner.incarnation) {
             return StepOutcome::Refused;
         }
         match self.stored.last_batches.get(&batch.owner) {
-            Some((last, outcomes)) if *last == batch.number => return StepOutcome::Batch(outcomes.clone()),
+            Some((last, outcomes)) if *last == batch.number => {
+                self.losses.include_last_batch(batch.owner);
+                return StepOutcome::Batch(outcomes.clone());
+            }
             last if last.map_or(0, |(last, _)| last.0) + 1 != batch.number.0 => return StepOutcome::Refused,
             _ => {}
         }
@@ -139,6 +154,7 @@ impl InboxState {
             outcomes.push(self.apply_operation(batch, operation, place).unwrap_or(Outcome::Stale));
             operation.for_each_message(|_| place.ordinal += 1);
         }
+        self.losses.end_step(Some(batch.owner), &mut self.stored.spools.losses);
         self.stored.last_batches.insert(batch.owner, (batch.number, outcomes.clone()));
         StepOutcome::Batch(outcomes)
     }

@@ -25,6 +25,7 @@ pub(crate) struct FilterIndex {
     /// The number of QoS 1 and 2 subscriptions that are not suspended.
     pub(crate) routed_subscriptions: u64,
     pub(crate) offline_subscriptions: u64,
+    pub(crate) offline_suspended: u64,
     /// The number of suspended QoS 1 and 2 members of each shared subscription.
     pub(crate) suspended_members: BTreeMap<Arc<str>, u32>,
     /// True if non-shared filters with an offline subscriber have a route for QoS 0 messages.
@@ -201,6 +202,7 @@ impl FilterIndex {
             return false;
         }
         if last_node.is_some() {
+            self.offline_suspended = self.offline_suspended.saturating_add_signed(step.into());
             self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
         }
         if subscribed.is_shared() && subscribed.qos != QoS::AtMostOnce {

@@ -276,6 +276,9 @@ pub struct Spools {
     pub(crate) placements: BTreeMap<Arc<str>, Placement>,
     #[serde(skip)]
     pub(crate) initial_loads: BTreeMap<Arc<str>, u64>,
+    /// What the current command has discarded. Empty between commands, and never stored.
+    #[serde(skip)]
+    pub(crate) losses: crate::losses::LossCounts,
 }
 
 impl Spools {

@@ -6,6 +6,8 @@ use rollcall_types::EncodedRecord;
 
 use super::retries::SinkSpools;
 use super::{Advance, BLOCK_BYTES, BLOCK_DURATION_MS, Block, Export, Spool, SpoolAppend, SpoolChange, SpoolId, Spools};
+use crate::loss_reason::LossReason;
+use crate::losses::{Loss, LossSubject};
 
 impl Spools {
     pub(crate) fn apply(&mut self, change: &SpoolChange, appends: &mut Vec<SpoolAppend>) -> Option<()> {
@@ -13,6 +15,7 @@ impl Spools {
             SpoolChange::Advance(advance) => self.advance(advance, appends)?,
             SpoolChange::Remove { spool: id, tail } => {
                 self.by_id.get(id).filter(|spool| spool.tail == *tail)?;
+                self.record_loss(LossReason::RecordsDeleted, id, self.undelivered(id));
                 for id in id.counterpart().iter().chain([id]) {
                     self.by_id.remove(id);
                     self.blocks.remove(id);
@@ -31,6 +34,9 @@ impl Spools {
                 }
             }
             SpoolChange::Report { spool, health, published, dropped } => {
+                if matches!(spool, SpoolId::DeadLetters(_)) {
+                    self.record_loss(LossReason::Expired, spool, *dropped);
+                }
                 let spool = self.get_or_create(spool);
                 spool.health = health.clone();
                 spool.moved += published;
@@ -69,6 +75,7 @@ impl Spools {
                 let dead_letters = advance.spool.counterpart()?;
                 self.advance(advance, appends)?;
                 self.get_or_create(&dead_letters).dropped += expired;
+                self.record_loss(LossReason::Expired, &advance.spool, *expired);
             }
             SpoolChange::AdvanceExpanded(advance, additional) => {
                 let sink = advance.spool.counterpart()?;
@@ -79,6 +86,7 @@ impl Spools {
             SpoolChange::Append { spool, records, dropped } => {
                 records.iter().for_each(|record| self.append(spool, record, 0, appends));
                 self.get_or_create(spool).dropped += dropped;
+                self.record_loss(LossReason::SourceDropped, spool, *dropped);
             }
             SpoolChange::Delivered { sink, number, total } => {
                 self.by_id.get(&SpoolId::Sink(sink.clone())).filter(|spool| spool.number == *number)?;
@@ -117,7 +125,29 @@ impl Spools {
         appends: &mut Vec<SpoolAppend>,
     ) {
         spools.iter().for_each(|id| self.append(id, record, *unix_ms, appends));
-        dropped.iter().for_each(|id| self.get_or_create(id).dropped += 1);
+        for id in dropped {
+            self.get_or_create(id).dropped += 1;
+            self.record_loss(LossReason::SpoolFull, id, 1);
+        }
+    }
+
+    fn record_loss(&mut self, reason: LossReason, id: &SpoolId, count: u64) {
+        let subject = match id {
+            SpoolId::Sink(name) | SpoolId::DeadLetters(name) | SpoolId::Retries(name) => {
+                LossSubject::Sink(name.clone())
+            }
+            SpoolId::Source(name) | SpoolId::SourceDeadLetters(name) => LossSubject::Source(name.clone()),
+            SpoolId::RetryKeys(_) | SpoolId::MessageHistory | SpoolId::ConnectionHistory => return,
+        };
+        self.losses.add(Loss::new(reason, subject), count);
+    }
+
+    /// Counts the pending records and the dead letters that are removed with a spool.
+    fn undelivered(&self, id: &SpoolId) -> u64 {
+        let stored = |id: &SpoolId| self.by_id.get(id).map_or(0, Spool::pending_records);
+        let pending =
+            if let SpoolId::Sink(name) = id { SinkSpools::of(&self.by_id, name).pending() } else { stored(id) };
+        pending + id.counterpart().as_ref().map_or(0, stored)
     }
 
     fn append(&mut self, id: &SpoolId, record: &Arc<EncodedRecord>, unix_ms: u64, appends: &mut Vec<SpoolAppend>) {
@@ -164,6 +194,7 @@ impl Spools {
         (expired.saturating_add((advance.moved.len() + deferred.len()) as u64) <= removed).then_some(())?;
         self.advance(advance, appends)?;
         if expired > 0 {
+            self.record_loss(LossReason::Expired, &advance.spool, expired);
             self.get_or_create(&SpoolId::DeadLetters(name.clone())).dropped += expired;
         }
         let retries = SpoolId::Retries(name.clone());
@@ -189,6 +220,9 @@ impl Spools {
                 blocks.pop_front();
             }
             blocks.front_mut().into_iter().for_each(|first| first.start = *to);
+        }
+        if matches!(id, SpoolId::DeadLetters(_) | SpoolId::SourceDeadLetters(_)) {
+            self.record_loss(LossReason::RecordsDeleted, id, to.sequence - from.sequence - moved.len() as u64);
         }
         if let Some(target) = id.counterpart() {
             moved.iter().for_each(|record| self.append(&target, record, 0, appends));

@@ -3,6 +3,8 @@
 use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Owner};
 
 use crate::command::{Attach, Progress};
+use crate::loss_reason::LossReason;
+use crate::losses::Loss;
 use crate::outcome::{AttachResult, EndedSession, Outcome};
 use crate::parts::inbox::{Connection, Inbox, Slot};
 use crate::parts::login::Login;
@@ -111,6 +113,7 @@ impl InboxState {
             return Outcome::Ended(Vec::new());
         }
         self.stored.fences.insert(node, up_to);
+        self.losses.fence(node, up_to);
         self.stored.last_batches.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
         let fenced = |slot: &Slot| {
             let inbox = self.stored.inboxes.get(*slot).filter(|inbox| inbox.node == node)?;
@@ -181,12 +184,21 @@ impl InboxState {
             self.superseded_count -= subscribed.superseded_count();
         }
         let sent = inbox.sent_upper_bound(self.stored.policy.is_some());
+        let mut lost = 0;
         for delivery in inbox.deliveries() {
             self.needed.remove_reference(&delivery);
-            if delivery.shared().is_some() && !delivery.is_pinned(sent) {
+            if let Some(filter) = delivery.shared().filter(|_| !delivery.is_pinned(sent)).cloned() {
+                if self.stored.policy.is_some() {
+                    self.parked_by.insert(filter, inbox.client_id.clone());
+                }
                 self.store_orphan(delivery);
+            } else if !delivery.is_qos_0() && delivery.log_position().is_some() {
+                lost += 1;
             }
         }
+        let has_expired = inbox.expiry_s > 0 && inbox.has_expired(self.stored.time);
+        let reason = if has_expired { LossReason::SessionExpired } else { LossReason::SessionDeleted };
+        self.losses.add(Loss::of_client(reason, &inbox.client_id), lost);
         inbox.import_buffer().is_none().then(|| EndedSession {
             client_id: inbox.client_id.clone(),
             username: inbox.login.username().into(),

@@ -56,7 +56,7 @@ impl InboxState {
                 self.append(slot, delivery, offer.id);
                 queued.inboxes += 1;
             } else {
-                self.count_drop(slot);
+                self.count_drop(slot, &delivery);
             }
             if offer.is_event() {
                 self.record_missed_event(slot);

@@ -3,6 +3,8 @@
 use rollcall_types::Epoch;
 
 use crate::command::{Import, Restore, RestoredSession};
+use crate::loss_reason::LossReason;
+use crate::losses::Loss;
 use crate::outcome::Outcome;
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
@@ -62,7 +64,10 @@ impl InboxState {
                     (Some(slot), Some(delivery)) => self.append(slot, delivery, 0),
                     // The message has no inbox: its session has expired since the backup, or it was parked. Park it if
                     // it belongs to a shared subscription, and drop it otherwise.
-                    (None, Some(delivery)) if self.stored.policy.is_some() => self.park(delivery),
+                    (None, Some(delivery)) if self.stored.policy.is_some() && delivery.shared().is_some() => {
+                        self.park(delivery)
+                    }
+                    (None, Some(_)) => self.losses.add(Loss::of_client(LossReason::SessionExpired, &to.client_id), 1),
                     _ => {}
                 }
             }

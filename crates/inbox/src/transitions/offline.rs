@@ -3,6 +3,7 @@
 
 use rollcall_types::ClusterTime;
 
+use crate::loss_reason::LossReason;
 use crate::outcome::Outcome;
 use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
@@ -38,6 +39,7 @@ impl InboxState {
                     |_| true,
                 );
                 self.stored.dropped_expired += expired.len() as u64;
+                expired.iter().for_each(|one| self.record_loss(LossReason::Expired, slot, one));
             }
         }
         Outcome::Ended(ended)

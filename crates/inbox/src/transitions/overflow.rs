@@ -4,6 +4,8 @@ use rollcall_types::{ClientId, QueuePolicy};
 
 use super::deliver::IncomingMessage;
 use crate::broadcasts::Allowance;
+use crate::loss_reason::LossReason;
+use crate::losses::{Loss, LossSubject};
 use crate::parts::delivery::Delivery;
 use crate::parts::drops::DropReport;
 use crate::parts::inbox::{Inbox, Slot};
@@ -63,7 +65,7 @@ impl InboxState {
         };
         while let Some(oldest) = self.stored.inboxes.get_mut(slot).and_then(remove_one) {
             self.needed.remove_reference(&oldest);
-            self.count_drop(slot);
+            self.count_drop(slot, &oldest);
             self.update_offline_backlogs(slot, &oldest);
             let Some(inbox) = self.stored.inboxes.get(slot) else { break };
             let bytes = inbox.queue.bytes();
@@ -74,7 +76,21 @@ impl InboxState {
         false
     }
 
-    pub(super) fn count_drop(&mut self, slot: Slot) {
+    pub(super) fn record_loss(&mut self, reason: LossReason, slot: Slot, delivery: &Delivery) {
+        if let Some(inbox) = self.stored.inboxes.get(slot) {
+            self.losses.add(Loss::of_client(reason, &inbox.client_id).guaranteed_if(!delivery.is_qos_0()), 1);
+        }
+    }
+
+    /// Counts a message for which a shared subscription has no space.
+    pub(super) fn count_shared_drop(&mut self, delivery: &Delivery) {
+        self.stored.dropped_full += 1;
+        let subject = delivery.shared().cloned().map_or(LossSubject::Unknown, LossSubject::SharedSubscription);
+        self.losses.add(Loss::new(LossReason::QueueFull, subject), 1);
+    }
+
+    pub(super) fn count_drop(&mut self, slot: Slot, delivery: &Delivery) {
+        self.record_loss(LossReason::QueueFull, slot, delivery);
         self.stored.dropped_full += 1;
         if self.stored.policy.is_none() {
             return;

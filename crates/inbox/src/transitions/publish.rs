@@ -116,7 +116,7 @@ impl InboxState {
             let to = Recipients { shared: vec![filter], choice: MemberChoice::Overflow, ..Recipients::default() };
             let overflow = Publish { to, ..publish.clone() };
             if self.stored.policy.is_none() || !self.fan_out(&overflow, place, is_from_feed).unserved.is_empty() {
-                self.stored.dropped_full += 1;
+                self.count_shared_drop(&delivery);
             }
         }
         queued

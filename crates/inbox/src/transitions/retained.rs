@@ -44,7 +44,7 @@ impl InboxState {
             let delivery = published.with_options(subscribed.qos.min(message.qos), true, labels.clone());
             match (delivery, &subscribed.retained_copy.as_ref()?.superseded_topics) {
                 (None, _) => {}
-                (Some(_), None) => self.count_drop(slot),
+                (Some(delivery), None) => self.count_drop(slot, &delivery),
                 (Some(_), Some(topics)) if topics.contains(&xxh3_64(message.topic.as_bytes())) => {}
                 (Some(delivery), _) if self.has_capacity_for_retained(inbox, &delivery) => {
                     self.append(slot, delivery, 0)

@@ -113,7 +113,7 @@ impl InboxState {
             self.needed.add_reference(&delivery);
             self.stored.orphans.push(delivery, ());
         } else {
-            self.stored.dropped_full += 1;
+            self.count_shared_drop(&delivery);
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Adds and removes subscriptions. Messages that a removed subscription has already queued stay in the inbox.
 
-use rollcall_types::{ClientId, Epoch, split_condition};
+use rollcall_types::{ClientId, Epoch, QoS, split_condition};
 
 use crate::command::{OfflineSubscribe, Subscription};
+use crate::loss_reason::LossReason;
+use crate::losses::Loss;
 use crate::outcome::Outcome;
 use crate::parts::inbox::Slot;
 use crate::parts::subscribed::StoredSubscription;
@@ -15,6 +17,9 @@ impl InboxState {
         let earlier_changes = self.filters.changes.len();
         for mut new in subscriptions.iter().map(StoredSubscription::new) {
             self.filters.intern(&mut new.joined);
+            if new.is_suspended && new.qos != QoS::AtMostOnce {
+                self.losses.add(Loss::of_client(LossReason::SubscriptionSuspended, &inbox.client_id), 1);
+            }
             match inbox.position_of(new.filter()) {
                 Ok(at) => {
                     let old = &mut inbox.subscriptions[at];

@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use rollcall_types::ClientId;
+
 use crate::command::{Capacity, Transfer};
 use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
@@ -53,6 +55,12 @@ impl InboxState {
         let parked = self.stored.parked.keys().map(|filter| SharedBacklog { filter: filter.clone(), has_parked: true });
         let stranded = self.offline_backlogs.keys().filter(|filter| !self.stored.parked.contains_key(*filter));
         parked.chain(stranded.map(|filter| SharedBacklog { filter: filter.clone(), has_parked: false })).collect()
+    }
+
+    /// Returns the last member that left parked messages, unless that was before the snapshot that this replica loaded.
+    #[must_use]
+    pub fn parked_by(&self, filter: &str) -> Option<ClientId> {
+        self.parked_by.get(filter).cloned()
     }
 
     pub(crate) fn member_capacity(&self, filter: &str) -> MemberCapacity {
@@ -115,6 +123,7 @@ impl InboxState {
         parked.remove_below(below, |one| self.needed.remove_reference(one));
         if parked.len() == 0 {
             self.stored.parked.remove(filter);
+            self.parked_by.remove(filter);
         }
     }
 

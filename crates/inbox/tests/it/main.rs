@@ -4,6 +4,7 @@
 mod backends;
 mod conditions;
 mod limits;
+mod losses;
 mod messages;
 mod naive;
 mod overflow;

@@ -300,3 +300,22 @@ fn a_retry_that_makes_several_records_of_one_letter_applies_once() {
     let spools = rollcall_inbox::SinkSpools::of(world.state.spools().all(), "out");
     assert_eq!((spools.accepted(), spools.pending(), spools.delivered(), spools.dead.pending_records()), (3, 3, 0, 0));
 }
+
+#[test]
+fn a_sink_reports_dropped_and_deleted_records_but_not_delivered_ones_or_dead_letters() {
+    let lost = |reason, count| vec![(Loss::new(reason, LossSubject::Sink("out".into())), count)];
+    let mut world = with_records(&["a", "b", "c", "d", "e"]);
+    world.operate(exports(Export { spools: vec![], dropped: vec![sink()], ..export("", sink(), 1) }, 1, None));
+    assert_eq!(world.state.take_losses(), lost(LossReason::SpoolFull, 1));
+    for (id, removed, moved, expected) in [
+        (sink(), &["a", "b", "c"][..], &["b", "c"][..], vec![]),
+        (dead_letters(), &["b"], &[], lost(LossReason::RecordsDeleted, 1)),
+    ] {
+        let step = advance(&world, id, removed, moved);
+        assert!(change(&mut world, step));
+        assert_eq!(world.state.take_losses(), expected);
+    }
+    let tail = spool(&world, &sink()).tail;
+    assert!(change(&mut world, SpoolChange::Remove { spool: sink(), tail }));
+    assert_eq!(world.state.take_losses(), lost(LossReason::RecordsDeleted, 3));
+}
