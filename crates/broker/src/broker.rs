@@ -43,7 +43,7 @@ use crate::{
     traces::TraceLog,
     wills::Wills,
 };
-use rollcall_contracts::LeaseGate;
+use rollcall_contracts::{LeaseGate, LossLedger};
 use rollcall_resources::TopicMetricKind;
 use std::{fmt, sync::Arc};
 use tokio_util::task::TaskTracker;
@@ -51,6 +51,7 @@ use tokio_util::task::TaskTracker;
 /// The components of one node's broker. This type has no logic of its own: callers use the components directly.
 pub struct Broker {
     pub lease: Arc<dyn LeaseGate>,
+    pub losses: Arc<LossLedger>,
     pub sockets: Arc<Sockets>,
     pub connections: Connections,
     pub session_events: Arc<SessionEvents>,
@@ -108,7 +109,8 @@ impl Broker {
             files,
             memory,
         } = extensions;
-        let (config, metrics) = (Arc::new(config), Arc::new(Metrics::new()));
+        let losses = inbox_log.as_ref().map_or_else(Arc::default, |log| log.losses());
+        let (config, metrics) = (Arc::new(config), Arc::new(Metrics::new(losses.clone())));
         let counted = Arc::clone(&metrics);
         catalog.listen::<TopicMetricKind>(move |filters| counted.topics.set_filters(filters));
         let exporter = Exporter::new(config.clone(), metrics.clone(), admission.clone(), inbox_log.clone(), &catalog);
@@ -237,6 +239,7 @@ impl Broker {
         let export_flush = ExportFlush::new(&resources);
         let Resources { lease, sockets, exporter, traces, refusals, packet_traces, .. } = resources;
         Arc::new(Broker {
+            losses,
             lease,
             sockets,
             exporter,

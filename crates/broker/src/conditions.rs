@@ -37,17 +37,18 @@ impl ConditionEvaluator {
         publisher: Option<&ClientId>,
         mut attempt: impl FnMut(&MessageFields<'_>) -> Option<T>,
     ) -> T {
-        let (mut known, mut round) = (ConditionResults::new(), 0);
+        let (mut known, mut exceeds_limits, mut round) = (ConditionResults::new(), false, 0);
         loop {
             let mut postponed = {
-                let fields = MessageFields::with_results(message, publisher, &known, round < ROUNDS_MAX);
+                let fields = MessageFields::with_results(message, publisher, &known, round < ROUNDS_MAX)
+                    .exceeding_limits(exceeds_limits);
                 if let Some(result) = attempt(&fields) {
                     return result;
                 }
                 fields.into_postponed()
             };
             while !postponed.is_empty() {
-                postponed = self.take_turn(message, publisher, postponed, &mut known).await;
+                postponed = self.take_turn(message, publisher, postponed, &mut known, &mut exceeds_limits).await;
             }
             round += 1;
         }
@@ -66,6 +67,7 @@ impl ConditionEvaluator {
         publisher: Option<&ClientId>,
         mut conditions: Vec<Arc<SubscriptionCondition>>,
         known: &mut ConditionResults,
+        exceeds_limits: &mut bool,
     ) -> Vec<Arc<SubscriptionCondition>> {
         let (message, publisher) = (message.clone(), publisher.cloned());
         let turn = self.offload(move || {
@@ -77,10 +79,11 @@ impl ConditionEvaluator {
                 results.push((condition.id, fields.passes(&condition)));
                 began.get_or_insert_with(Instant::now);
             }
-            (results, conditions)
+            (results, conditions, fields.exceeds_limits())
         });
-        let (results, remaining) = turn.await.unwrap_or_default();
+        let (results, remaining, has_exceeded) = turn.await.unwrap_or_default();
         known.extend(results);
+        *exceeds_limits |= has_exceeded;
         remaining
     }
 }

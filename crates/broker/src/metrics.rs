@@ -6,8 +6,12 @@
 use crate::batch::{self, MessageCounts};
 use crate::topic_counters::TopicCounters;
 use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
+use rollcall_contracts::{Loss, LossLedger, LossReason};
 use rollcall_types::{DisconnectReason, Message, QoS};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering},
+};
 
 const CONNECTIONS: &str = "rollcall_connections";
 const CONNECTIONS_PENDING: &str = "rollcall_connections_pending";
@@ -85,21 +89,19 @@ pub fn describe_metrics() {
     );
 }
 
+/// Why a message was dropped that was not acknowledged, or not meant for a persistent session or a sink. Any other
+/// message needs [`Metrics::record_loss`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DropReason {
     QueueFull,
     /// The message has QoS 0 and the client is offline.
     ClientOffline,
-    /// The message expired before it could be sent.
-    Expired,
     /// The instance quota is exceeded, or this node has no quota grant.
     OverQuota,
     /// The publisher lacks permission for the topic.
     NotAuthorized,
     /// The subscriber lacks permission for the topic, under `auth.filter_at_delivery`.
     Filtered,
-    /// The message exceeds the client's Maximum Packet Size or the MQTT size limit.
-    TooLarge,
     /// The recipient of a point-to-point message is not connected.
     NoReceiver,
     /// The retained store could not store the message, or could not be read for a new subscription.
@@ -110,8 +112,6 @@ pub(crate) enum DropReason {
     NoMember,
     /// The publisher's connection ended while the message waited under backpressure.
     PublisherGone,
-    /// The queue of session events is full.
-    EventQueueFull,
 }
 
 /// Cached handles of the frequently updated metrics.
@@ -130,20 +130,18 @@ pub(crate) struct Metrics {
     inflight_limited: Counter,
     queue_full: Counter,
     client_offline: Counter,
-    expired: Counter,
     over_quota: Counter,
     not_authorized: Counter,
     filtered: Counter,
-    too_large: Counter,
     no_receiver: Counter,
     retained_unavailable: Counter,
     retained_limit: Counter,
     no_member: Counter,
     publisher_gone: Counter,
-    event_queue_full: Counter,
     /// Totals for `$SYS`, since metric handles cannot be read.
     pub(crate) totals: MessageTotals,
     pub(crate) topics: TopicCounters,
+    pub(crate) losses: Arc<LossLedger>,
 }
 
 /// Counts since the broker started.
@@ -158,8 +156,9 @@ pub(crate) struct MessageTotals {
 }
 
 impl Metrics {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(losses: Arc<LossLedger>) -> Self {
         Metrics {
+            losses,
             connections: gauge!(CONNECTIONS),
             connections_pending: gauge!(CONNECTIONS_PENDING),
             sessions_online: gauge!(SESSIONS_ONLINE),
@@ -173,18 +172,15 @@ impl Metrics {
             received: ["0", "1", "2"].map(|qos| counter!(MESSAGES_RECEIVED, "qos" => qos)),
             inflight_limited: counter!(QUOTA_LIMITED, "kind" => "client_inflight"),
             client_offline: counter!(MESSAGES_DROPPED, "reason" => "client_away"),
-            expired: counter!(MESSAGES_DROPPED, "reason" => "expired"),
             queue_full: counter!(MESSAGES_DROPPED, "reason" => "queue_full"),
             over_quota: counter!(MESSAGES_DROPPED, "reason" => "over_quota"),
             not_authorized: counter!(MESSAGES_DROPPED, "reason" => "not_authorized"),
             filtered: counter!(MESSAGES_DROPPED, "reason" => "filtered"),
-            too_large: counter!(MESSAGES_DROPPED, "reason" => "packet_too_large"),
             no_receiver: counter!(MESSAGES_DROPPED, "reason" => "no_receiver"),
             retained_unavailable: counter!(MESSAGES_DROPPED, "reason" => "retained_unavailable"),
             retained_limit: counter!(MESSAGES_DROPPED, "reason" => "retained_limit"),
             no_member: counter!(MESSAGES_DROPPED, "reason" => "no_member"),
             publisher_gone: counter!(MESSAGES_DROPPED, "reason" => "publisher_gone"),
-            event_queue_full: counter!(MESSAGES_DROPPED, "reason" => "events_full"),
             totals: MessageTotals::default(),
             topics: TopicCounters::default(),
         }
@@ -270,9 +266,11 @@ impl Metrics {
         self.totals.sent.fetch_add(count, Ordering::Relaxed);
     }
 
-    #[inline]
-    pub(crate) fn record_expired(&self, messages: usize) {
-        (0..messages).for_each(|_| self.record_dropped(DropReason::Expired));
+    pub(crate) fn record_loss(&self, loss: Loss, count: usize) {
+        let is_filtered = matches!(loss.reason, LossReason::Filtered | LossReason::ReadDenied);
+        if self.losses.record(loss, count as u64) && !is_filtered {
+            self.totals.dropped.fetch_add(count as u64, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn record_dropped(&self, reason: DropReason) {
@@ -282,16 +280,13 @@ impl Metrics {
         }
         match reason {
             DropReason::ClientOffline => self.client_offline.increment(1),
-            DropReason::Expired => self.expired.increment(1),
             DropReason::QueueFull => self.queue_full.increment(1),
             DropReason::OverQuota => self.over_quota.increment(1),
             DropReason::NotAuthorized => self.not_authorized.increment(1),
             DropReason::Filtered => self.filtered.increment(1),
-            DropReason::TooLarge => self.too_large.increment(1),
             DropReason::NoReceiver => self.no_receiver.increment(1),
             DropReason::RetainedUnavailable => self.retained_unavailable.increment(1),
             DropReason::RetainedLimit => self.retained_limit.increment(1),
-            DropReason::EventQueueFull => self.event_queue_full.increment(1),
             DropReason::NoMember => self.no_member.increment(1),
             DropReason::PublisherGone => self.publisher_gone.increment(1),
         }

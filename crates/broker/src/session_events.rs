@@ -7,14 +7,14 @@ use crate::{
     connection::Connection,
     enrichment::Enricher,
     export::Exporter,
-    metrics::{DropReason, Metrics},
+    metrics::Metrics,
     resources::Resources,
     subscriptions::{GrantedSubscription, Subscriptions},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    AlarmEvent, CertificateEvent, LeaseGate, PeerPublisher, PresenceStore, QueueOverflowed, SessionEnded, SessionEvent,
-    SubscriptionChange,
+    AlarmEvent, CertificateEvent, LeaseGate, Loss, LossReason, PeerPublisher, PresenceStore, QueueOverflowed,
+    SessionEnded, SessionEvent, SubscriptionChange,
 };
 use rollcall_inbox::{EndedSession, Overflow};
 use rollcall_routing::IgnoreConditions;
@@ -151,7 +151,10 @@ impl SessionEvents {
             self.exporter.export_event(&record, incarnation);
         }
         if has_subscribers && self.queue.try_send(QueuedEvent { client_id, message }).is_err() {
-            self.metrics.record_dropped(DropReason::EventQueueFull);
+            self.metrics.record_loss(
+                Loss::of_client(LossReason::EventsFull, about).guaranteed_if(!spread.inboxes.is_empty()),
+                1,
+            );
         }
     }
 

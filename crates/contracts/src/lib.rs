@@ -16,6 +16,7 @@ mod device_call;
 mod diagnostics;
 mod events;
 mod health;
+mod losses;
 mod membership;
 mod mesh;
 mod messages;
@@ -75,6 +76,7 @@ pub use events::progress::EventProgress;
 pub use events::schema as event_schema;
 pub use events::session::{QueueOverflowed, SessionEnded, SessionEvent, SubscriptionChange, subject_of_event};
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
+pub use losses::{ClientLoss, LossLedger, describe_subject};
 pub use membership::{ClusterHealth, LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
 pub use messages::feed_routes::FeedRoutes;
@@ -116,6 +118,7 @@ pub use rebalance::{
 pub use rollcall_inbox::{
     FoundSubscription, PersistentSession, SessionSearch, SessionSort, SubscriptionSearch, SubscriptionSort,
 };
+pub use rollcall_inbox::{Loss, LossReason, LossSubject};
 pub use rollcall_retained::{ListedMessage, RetainedCursor, RetainedListing, RetainedOrigin, TopicSelection};
 pub use rollcall_routing::{ConditionCheck, filter_matches};
 pub use scale_out::ScaleOut;

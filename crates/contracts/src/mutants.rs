@@ -129,6 +129,12 @@ pub enum Mutant {
     ReleaseBeforeRouting,
     /// A sink's cursor advances before the target has acknowledged the records.
     CursorBeforeSinkAcknowledges,
+    /// An MQTT 3 message beyond a limit on retained messages is acknowledged and dropped, without a report.
+    RetainedLimitDropsMessage,
+    /// An inbox group reports one message too few whenever it drops some.
+    DropNotReported,
+    /// Followers and a replay of the log also report what an entry has dropped.
+    LossesReportedByEveryReplica,
 }
 
 #[cfg(feature = "simulation")]

@@ -8,7 +8,7 @@ use crate::{
     resync::{self, PAGE_INTERVAL, Resyncer, StatusRules},
 };
 use rollcall_broker::IfFull;
-use rollcall_contracts::MissingEvents;
+use rollcall_contracts::{Loss, LossReason, LossSubject, MissingEvents};
 use rollcall_inbox::{Export, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
 use rollcall_presence::Transition;
 use rollcall_raft::{FeedRead, read_feed};
@@ -97,6 +97,8 @@ impl FeedExport {
         let (node, partition) = (&self.leader.node, self.partition);
         tracing::warn!(%partition, "wills and events expired before the rules and the history received them");
         coverage::report_missed_events(&self.leader).await?;
+        let has_sinks = !node.sinks.load().is_empty();
+        node.broker.losses.record(Loss::new(LossReason::FeedGap, LossSubject::Unknown), has_sinks.into());
         let exports = self.plan(feed_records::of_gap(node, MissingEvents { partition, from: Some(self.cursor), to }));
         let updates = resyncs_after_gap(partition, resync::status_sinks(node));
         let mut pinned = PinnedEvents::default();

@@ -91,7 +91,6 @@ impl Drop for Gauges {
 pub(crate) async fn report(leader: &GroupLeader) {
     let group = rollcall_types::GroupId::inbox_group(leader.group).to_string();
     let mut gauges = Gauges { group, reported: BTreeSet::new() };
-    let mut before = leader.inspect(|spools| spools.all().clone());
     let mut oldest_ms: BTreeMap<SpoolId, u64> = BTreeMap::new();
     loop {
         let (spools, mut values) = (leader.inspect(|spools| spools.all().clone()), BTreeMap::new());
@@ -117,8 +116,8 @@ pub(crate) async fn report(leader: &GroupLeader) {
                     let oldest = oldest_ms.entry(id.clone()).or_insert_with(unix_ms);
                     *oldest = oldest_pending_ms(leader, own.oldest(name)).await.unwrap_or(*oldest);
                     set(SINK_LAG, "sink", name, unix_ms().saturating_sub(*oldest) / 1_000);
-                    let dropped = spool.dropped.saturating_sub(before.get(id).map_or(0, |before| before.dropped));
-                    counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(dropped);
+                    // Creates the series, which the ledger of losses increments.
+                    counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(0);
                     count_settled(name, 0, 0, 0);
                 }
                 SpoolId::Source(name) => {
@@ -135,7 +134,6 @@ pub(crate) async fn report(leader: &GroupLeader) {
             }
         }
         gauges.replace(values);
-        before = spools;
         sleep(REPORT_INTERVAL).await;
     }
 }

@@ -155,6 +155,7 @@ impl PeerServer {
             PeerRequest::GetUnacknowledgedTime(client_id) => {
                 encode(&PeerReply::UnacknowledgedMs(self.diagnostics.local_unacknowledged_ms(&client_id)))
             }
+            PeerRequest::ListLosses(client_id) => encode(&PeerReply::Losses(self.diagnostics.local_losses(&client_id))),
             PeerRequest::GetTraffic(client_id) => {
                 encode(&PeerReply::Traffic(self.diagnostics.local_traffic(&client_id)))
             }

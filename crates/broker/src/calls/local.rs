@@ -2,7 +2,7 @@
 //! connection.
 
 use crate::{
-    connection::{Connection, registry::Registry},
+    connection::{Connection, activity::UndeliveredCause, registry::Registry},
     peers::call_batch::CallStep,
     permissions::{Permissions, target_client},
     resources::Resources,
@@ -89,7 +89,10 @@ impl LocalCalls {
                 return Err(CallFailure::IdNotInTopic);
             }
         }
-        let delivery = self.match_subscriptions(connection, &call.message).ok_or(CallFailure::NotSubscribed)?;
+        let Some(delivery) = self.match_subscriptions(connection, &call.message) else {
+            connection.record_finding(UndeliveredCause::NotSubscribed, topic);
+            return Err(CallFailure::NotSubscribed);
+        };
         if reply_topic.is_none() && delivery.qos == QoS::AtMostOnce {
             return Err(CallFailure::QosZero);
         }
@@ -106,6 +109,7 @@ impl LocalCalls {
             if !is_suspended && filter_matches(filter, &message.topic) {
                 qos = qos.max(Some(subscription.qos.min(QoS::AtLeastOnce)));
                 subscription_ids.extend(subscription.subscription_id);
+                connection.record_subscribed(filter);
             }
         }
         Some(Delivery { subscription_ids, ..Delivery::new(message.clone(), qos?, connection.now()) })

@@ -225,7 +225,7 @@ mod tests {
         let limits = QueueLimits { messages: 1, bytes: 1 };
         let pressed = CongestedSession { congestion: Arc::new(Congestion::new(limits, false, BootTime(0))), pressure };
         let mut slow = Backpressure::default();
-        slow.record_congestion(pressed, BootTime(0), &Metrics::new());
+        slow.record_congestion(pressed, BootTime(0), &Metrics::new(Arc::default()));
         slow.remote_ack_delay()
     }
 

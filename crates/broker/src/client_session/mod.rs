@@ -25,7 +25,7 @@ use crate::client_session::{
     revocations::Revocations,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, is_event_topic};
+use rollcall_contracts::{Account, Loss, LossReason, is_event_topic};
 use rollcall_session::{Delivery, OfferResult, Outgoing, QueueLimits, QueueUsage, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, QoS};
 use std::{
@@ -178,6 +178,17 @@ impl ClientSession {
     /// Returns true if the session outlives its connection in this node's memory.
     pub(crate) fn is_persistent_in_memory(&self) -> bool {
         !self.has_inbox() && self.inner.lock().session.expiry_s() > 0
+    }
+
+    /// Describes the loss of a message that this session would have received at `qos`.
+    pub(crate) fn loss(&self, reason: LossReason, qos: QoS) -> Loss {
+        let is_guaranteed = qos > QoS::AtMostOnce && (self.has_inbox() || self.is_persistent_in_memory());
+        Loss::of_client(reason, &self.client_id).guaranteed_if(is_guaranteed)
+    }
+
+    /// Describes the loss of messages from the in-memory queue, from which a session with an inbox loses only QoS 0.
+    pub(crate) fn loss_from_memory(&self, reason: LossReason) -> Loss {
+        Loss::of_client(reason, &self.client_id).guaranteed_if(self.is_persistent_in_memory())
     }
 
     pub(crate) fn set_identity(&self, identity: SessionIdentity) {

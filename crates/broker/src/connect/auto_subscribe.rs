@@ -31,17 +31,17 @@ impl AutoSubscriber {
         })
     }
 
-    /// Skips the subscriptions that the client's permissions or limits forbid. Fails if the cluster cannot store one,
+    /// Suspends the subscriptions that are denied, and skips those beyond a limit. Fails if the cluster cannot store one,
     /// so that the client retries instead of waiting for messages that never come.
     pub(super) async fn subscribe(&self, connection: &Arc<Connection>) -> Result<(), ConnectRefusal> {
         let missing = self.missing_subscriptions(connection);
         if missing.is_empty() {
             return Ok(());
         }
-        let filters: Vec<String> = missing.iter().map(|one| one.filter.clone()).collect();
         // Boxed, so that a CONNECT without rules has a smaller future.
-        let results = Box::pin(self.subscriber.subscribe(connection, missing)).await;
-        for (filter, result) in filters.iter().zip(results) {
+        let results = Box::pin(self.subscriber.subscribe(connection, missing.clone())).await;
+        let mut denied = Vec::new();
+        for (subscription, result) in missing.into_iter().zip(results) {
             let outcome = match result {
                 SubscribeResult::Granted { .. } => "granted",
                 SubscribeResult::Refused(ReasonCode::NotAuthorized) => "not_authorized",
@@ -51,10 +51,17 @@ impl AutoSubscriber {
                 SubscribeResult::Refused(_) => return Err(ConnectRefusal::Unavailable),
             };
             Metrics::record_auto_subscriptions(outcome, 1);
-            if outcome != "granted" {
-                let client_id = connection.client_id.as_str();
+            if result == SubscribeResult::Refused(ReasonCode::NotAuthorized) {
+                denied.push(subscription);
+            } else if outcome != "granted" {
+                let (client_id, filter) = (connection.client_id.as_str(), subscription.filter);
                 tracing::debug!(?client_id, ?filter, reason = outcome, "skipped an auto-subscription");
             }
+        }
+        // These come last, so that they displace no allowed subscription at a limit.
+        let results = Box::pin(self.subscriber.subscribe_suspended(connection, denied)).await;
+        if results.contains(&SubscribeResult::Refused(ReasonCode::UnspecifiedError)) {
+            return Err(ConnectRefusal::Unavailable);
         }
         Ok(())
     }

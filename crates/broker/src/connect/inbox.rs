@@ -24,7 +24,9 @@ use crate::{
     wills::catch_up::FeedCatchUp,
 };
 use futures_util::future::OptionFuture;
-use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, PresenceStore, RetainedPosition, mutants::Mutant};
+use rollcall_contracts::{
+    Admission, ClaimGranted, Loss, LossReason, PendingOutcome, PresenceStore, RetainedPosition, mutants::Mutant,
+};
 use rollcall_inbox::{Attach, AttachResult, Operation, Outcome, RetainedOffset, Subscription, UNREPORTED_MAX};
 use rollcall_session::{CloseReason, ConnectRefusal, InboxStart};
 use rollcall_types::{Epoch, IdPattern, Incarnation};
@@ -153,6 +155,9 @@ impl InboxAttacher {
             readers.link.attach(request, granted.epoch, session, incarnation, &self.session_tasks).await?
         else {
             self.metrics.record_limit_hit("inbox_bytes");
+            // An imported session stays in memory.
+            self.metrics
+                .record_loss(Loss::of_client(LossReason::SessionNotStored, &request.client_id), usize::from(!imports));
             return Ok((turn, None));
         };
         self.session_events.report_ended_inboxes(attached.ended.take().into_iter().collect());

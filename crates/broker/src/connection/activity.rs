@@ -4,7 +4,8 @@ use crate::{
     connection::Connection,
     record_fields::{truncated, unix_ms},
 };
-use rollcall_contracts::{ConnectionRecord, UndeliveredMessages};
+use rollcall_contracts::{ConnectionRecord, UndeliveredMessages, filter_matches};
+use rollcall_types::split_shared;
 use std::sync::atomic::Ordering;
 
 /// Maximum number of topics that one connection remembers for all causes together.
@@ -19,6 +20,10 @@ pub(crate) enum UndeliveredCause {
     RetainedLimit,
     QueueFull,
     SpoolFull,
+    /// The message reached the current subscribers, but will reach no later one.
+    NotRetained,
+    /// A call to this client matched none of its subscriptions.
+    NotSubscribed,
 }
 
 pub(super) struct Undelivered {
@@ -29,13 +34,21 @@ pub(super) struct Undelivered {
 }
 
 impl Connection {
-    /// Does not wait for other connections, and allocates nothing for a topic that repeats.
     pub(crate) fn record_undelivered(&self, cause: UndeliveredCause, topic: &str) {
         self.metrics.topics.record_undelivered(topic);
+        self.record_finding(cause, topic);
+    }
+
+    /// Does not wait for other connections, and allocates nothing for a topic that repeats.
+    pub(crate) fn record_finding(&self, cause: UndeliveredCause, topic: &str) {
         let (topic, at_ms) = (truncated(topic), unix_ms());
         let mut undelivered = self.undelivered.lock();
         self.has_undelivered.store(true, Ordering::Relaxed);
         let entries = undelivered.get_or_insert_default();
+        if cause == UndeliveredCause::NotSubscribed {
+            // The topic of each call has a new id, and would evict the other causes.
+            entries.retain(|entry| entry.cause != cause);
+        }
         if let Some(same) = entries.iter_mut().find(|entry| entry.cause == cause && entry.topic == topic) {
             (same.times, same.at_ms) = (same.times.saturating_add(1), at_ms);
         } else if entries.len() < UNDELIVERED_MAX {
@@ -49,11 +62,20 @@ impl Connection {
 
     /// Forgets that the topic had no subscriber, because a message to it has now matched one.
     pub(crate) fn record_matched(&self, topic: &str) {
+        self.forget(|entry| entry.cause == UndeliveredCause::NoSubscriber && entry.topic == truncated(topic));
+    }
+
+    /// Forgets a failed call if the filter would have matched it.
+    pub(crate) fn record_subscribed(&self, filter: &str) {
+        let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
+        self.forget(|entry| entry.cause == UndeliveredCause::NotSubscribed && filter_matches(filter, &entry.topic));
+    }
+
+    fn forget(&self, is_resolved: impl Fn(&Undelivered) -> bool) {
         if self.has_undelivered.load(Ordering::Relaxed) {
             let mut undelivered = self.undelivered.lock();
             undelivered.take_if(|entries| {
-                entries
-                    .retain(|entry| entry.cause != UndeliveredCause::NoSubscriber || entry.topic != truncated(topic));
+                entries.retain(|entry| !is_resolved(entry));
                 entries.is_empty()
             });
             self.has_undelivered.store(undelivered.is_some(), Ordering::Relaxed);
@@ -98,6 +120,12 @@ impl Undelivered {
             ),
             UndeliveredCause::RetainedLimit => {
                 ("retained_limit", "exceeded a limit on retained messages and was not delivered")
+            }
+            UndeliveredCause::NotRetained => {
+                ("retained_limit", "exceeded a limit on retained messages, and was delivered but not retained")
+            }
+            UndeliveredCause::NotSubscribed => {
+                ("not_subscribed", "was a call to this client, and matched none of its filters; check them for a typo")
             }
             UndeliveredCause::QueueFull => {
                 ("subscriber_queue_full", "was rejected because a subscriber's queue is full")

@@ -32,9 +32,9 @@ use crate::{
 };
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, LeaseGate, WillGuard, mutants::Mutant};
+use rollcall_contracts::{Account, LeaseGate, LossReason, WillGuard, mutants::Mutant};
 use rollcall_session::{CloseReason, Outgoing, OutgoingPublish, Session};
-use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol};
+use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol, QoS};
 use std::{
     collections::VecDeque,
     fmt,
@@ -247,7 +247,9 @@ impl Connection {
         let mut noticed = PollStats::default();
         let now = batch::now(&*self.lease);
         let next = self.session.poll_outgoing(self.number, cx, has_room, now, &mut noticed);
-        self.metrics.record_expired(noticed.expired);
+        if noticed.expired > 0 {
+            self.metrics.record_loss(self.session.loss(LossReason::Expired, QoS::AtLeastOnce), noticed.expired);
+        }
         if noticed.stalls > 0 {
             self.metrics.record_inflight_stalls(noticed.stalls);
         }
@@ -262,6 +264,20 @@ impl Connection {
             self.metrics.topics.record_sent(&publish.delivery.message);
         }
         next
+    }
+
+    /// Discards and counts a PUBLISH that exceeds the client's Maximum Packet Size.
+    pub fn discard_oversized(&self, publish: &OutgoingPublish) {
+        let mut loss = self.session.loss(LossReason::PacketTooLarge, publish.delivery.qos);
+        // A call fails visibly, and after a takeover the next connection gets the message.
+        loss.is_guaranteed &= self.with_session(|session| {
+            session.is_some_and(|session| {
+                let is_call = publish.packet_id.is_some_and(|id| session.is_direct(id));
+                session.discard_oversized(publish);
+                !is_call
+            })
+        });
+        self.metrics.record_loss(loss, 1);
     }
 
     fn withhold_if_duplicate(&self, publish: &OutgoingPublish, now: BootTime) -> bool {

@@ -4,7 +4,7 @@
 //! policies may have changed since it was queued. Earlier checks only keep forbidden messages out of the queues.
 
 use crate::{client_session::ClientSession, connection::Connection, metrics::DropReason, permissions::Permissions};
-use rollcall_contracts::{Admission, filter_matches};
+use rollcall_contracts::{Admission, LossReason, filter_matches};
 use rollcall_session::{Delivery, OutgoingPublish};
 use rollcall_types::{QoS, Subscription, split_shared};
 use std::sync::Arc;
@@ -56,7 +56,11 @@ impl Connection {
     /// Returns false, and counts the message as dropped, if every topic is checked and this one is forbidden.
     pub(crate) fn passes_read_check(&self, topic: &str, qos: QoS) -> bool {
         let checks = self.read_checks.as_deref().filter(|checks| checks.scope == ReadCheckScope::EveryTopic);
-        checks.is_none_or(|checks| self.check_read(checks, topic, qos))
+        let passes = checks.is_none_or(|checks| self.check_read(checks, topic, qos));
+        if !passes {
+            self.metrics.record_dropped(DropReason::Filtered);
+        }
+        passes
     }
 
     fn check_read(&self, checks: &ReadChecks, topic: &str, qos: QoS) -> bool {
@@ -66,13 +70,8 @@ impl Connection {
             filter_matches(split_shared(&one.filter).map_or(one.filter.as_str(), |(_, filter)| filter), topic)
                 && self.may_subscribe(admission, &one.filter, one.qos)
         };
-        let passes = self
-            .is_allowed_from(|source| admission.may_read(&self.account, &self.client_id, topic, qos, source))
-            || (*scope != ReadCheckScope::EveryTopic && subscriptions(&self.session).iter().any(delivers));
-        if !passes {
-            self.metrics.record_dropped(DropReason::Filtered);
-        }
-        passes
+        self.is_allowed_from(|source| admission.may_read(&self.account, &self.client_id, topic, qos, source))
+            || (*scope != ReadCheckScope::EveryTopic && subscriptions(&self.session).iter().any(delivers))
     }
 
     /// Returns true if the message is forbidden. It is then removed from the session and must not be sent.
@@ -85,6 +84,12 @@ impl Connection {
             return false;
         }
         self.with_session(|session| session.map(|session| session.withhold(publish)));
+        let reason =
+            if checks.scope == ReadCheckScope::EveryTopic { LossReason::Filtered } else { LossReason::ReadDenied };
+        let mut loss = self.session.loss(reason, delivery.qos);
+        // Another member gets the message of a shared subscription.
+        loss.is_guaranteed &= delivery.group.is_none();
+        self.metrics.record_loss(loss, 1);
         // The client may already have a QoS 2 message that is resent (MQTT-4.8.2-5).
         if !(publish.dup && delivery.qos == QoS::ExactlyOnce) {
             (checks.redispatch)(delivery);

@@ -74,7 +74,7 @@ impl LocalDelivery {
     fn drop_deferred(&self, message: &Message, mut matches: MatchedSessions, slow: &mut Backpressure) {
         merge_by_session(&mut matches);
         for MatchedSession { session, qos, .. } in matches {
-            self.count_overflow(&session, 1);
+            self.count_overflow(&session, 1, qos.min(message.qos));
             self.traces.record(message.properties.trace_id(), &session.client_id, TraceEvent::QueueFull);
             if qos.min(message.qos) > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject {
                 slow.rejected_by.push(session.number);

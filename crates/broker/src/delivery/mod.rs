@@ -36,7 +36,7 @@ use crate::{
     traces::TraceLog,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, LeaseGate, NodeDelivery, is_event_topic};
+use rollcall_contracts::{Admission, LeaseGate, LossReason, NodeDelivery, is_event_topic};
 use rollcall_inbox::{DirectMessage, Operation, Overflow, is_will_id};
 use rollcall_resources::integration::TraceEvent;
 use rollcall_routing::{ConditionCheck, IgnoreConditions};
@@ -150,7 +150,7 @@ impl LocalDelivery {
     /// false.
     fn send_to_inbox(&self, session: &ClientSession, link: &InboxLink, delivery: Delivery) -> bool {
         if link.group.log.wait_for_capacity(link.group.id).is_some() {
-            self.metrics.record_dropped(DropReason::QueueFull);
+            self.metrics.record_loss(session.loss(LossReason::QueueFull, delivery.qos), 1);
             return false;
         }
         let Delivery { message, qos, retain, subscription_ids, group: shared, id, .. } = delivery;
@@ -356,7 +356,7 @@ impl LocalDelivery {
         }
         if self.config.queue_policy == QueuePolicy::DropOldest {
             let dropped = session.drop_oldest_for(&delivery, self.session_limits.memory_queue(&session.username));
-            self.count_overflow(session, dropped);
+            self.count_overflow(session, dropped, delivery.qos);
             self.record_missed_event(session, dropped > 0 && is_event(&delivery));
         }
         let (qos, taken) = (delivery.qos, self.enqueue(session, delivery, now, slow));
@@ -368,7 +368,7 @@ impl LocalDelivery {
         } else if session.has_ended() {
             self.metrics.record_dropped(DropReason::QueueFull);
         } else {
-            self.count_overflow(session, 1);
+            self.count_overflow(session, 1, qos);
             if qos > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject {
                 slow.rejected_by.push(session.number);
             }
@@ -384,9 +384,12 @@ impl LocalDelivery {
     }
 
     /// Counts messages dropped from a full in-memory queue, and reports the first time that this happens to a session.
-    fn count_overflow(&self, session: &ClientSession, dropped: usize) {
-        (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
-        if dropped > 0 && session.record_overflow(dropped) {
+    fn count_overflow(&self, session: &ClientSession, dropped: usize, qos: QoS) {
+        if dropped == 0 {
+            return;
+        }
+        self.metrics.record_loss(session.loss(LossReason::QueueFull, qos), dropped);
+        if session.record_overflow(dropped) {
             let (client_id, username) = (session.client_id.clone(), session.username.clone());
             self.session_events.report_overflows(&[Overflow {
                 client_id,
@@ -429,7 +432,7 @@ impl LocalDelivery {
         match offered {
             Ok(OfferResult::Queued) => {}
             Ok(OfferResult::QueuedWithEvictions(dropped)) => {
-                self.count_overflow(session, dropped);
+                self.count_overflow(session, dropped, QoS::AtMostOnce);
                 self.record_missed_event(session, is_event);
             }
             Ok(OfferResult::Full | OfferResult::NotStored) | Err(SessionClosed) => {

@@ -12,11 +12,11 @@ use crate::{
         outcome::{DeliveryResult, REJECTED_LATE},
     },
     inboxes::Inboxes,
-    metrics::{DropReason, Metrics},
+    metrics::Metrics,
     resources::Resources,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{FanOut, LeaseGate, NodeDelivery, PeerPublisher, UnservedGroup};
+use rollcall_contracts::{FanOut, LeaseGate, Loss, LossReason, NodeDelivery, PeerPublisher, UnservedGroup};
 use rollcall_inbox::MemberChoice;
 use rollcall_session::Delivery;
 use rollcall_types::{Destination, Message, QoS, QueuePolicy};
@@ -94,15 +94,31 @@ impl SharedDispatcher {
     /// Sends the message to a member's full inbox, so that the queue policy applies and the drop is attributed to a
     /// session.
     async fn send_to_full_inbox(&self, message: &Arc<Message>, filter: &Arc<str>) {
-        let among_inboxes =
+        let mut among_inboxes =
             UnservedGroup { group: filter.clone(), tried: self.non_inbox_destinations(filter), client_hash: 0 };
-        if self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7())
-            && let Some(Destination::Inboxes(group)) = self.peers.choose_next_destination(&among_inboxes)
-            && self.inboxes.offer_to_members(group, message, filter, MemberChoice::Overflow, 0).await
+        let has_format_7 = self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7());
+        let mut reason = if has_format_7 { LossReason::ShareEnded } else { LossReason::NoMember };
+        let is_guaranteed = self.has_persistent_member(filter);
+        while has_format_7 && let Some(Destination::Inboxes(group)) = self.peers.choose_next_destination(&among_inboxes)
         {
-            return;
+            match self.inboxes.offer_to_members(group, message, filter, MemberChoice::Overflow, 0).await {
+                Some(true) => return,
+                // The group's last member has just left.
+                Some(false) => {}
+                None => {
+                    reason = LossReason::NoMember;
+                    break;
+                }
+            }
+            among_inboxes.tried.insert(Destination::Inboxes(group));
         }
-        self.metrics.record_dropped(DropReason::NoMember);
+        // A node without a lease acknowledges nothing.
+        let is_guaranteed = is_guaranteed && self.lease.serving().is_some();
+        self.metrics.record_loss(Loss::of_share(reason, filter).guaranteed_if(is_guaranteed), 1);
+    }
+
+    fn has_persistent_member(&self, filter: &str) -> bool {
+        self.peers.member_destinations(filter).iter().any(|(home, _)| matches!(home, Destination::Inboxes(_)))
     }
 
     fn non_inbox_destinations(&self, filter: &str) -> BTreeSet<Destination> {
@@ -134,7 +150,7 @@ impl SharedDispatcher {
                 self.delivery.enqueue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow)
             }
             Destination::Inboxes(inboxes) => {
-                self.inboxes.offer_to_members(inboxes, message, group, MemberChoice::RoundRobin, id).await
+                self.inboxes.offer_to_members(inboxes, message, group, MemberChoice::RoundRobin, id).await == Some(true)
             }
             Destination::Peer(node) => {
                 let part =
@@ -177,8 +193,10 @@ impl SharedDispatcher {
         preferred: Option<(Destination, u64)>,
         guard: Box<dyn Send>,
     ) {
-        if self.queue.try_send(Orphan { message: message.clone(), unserved, preferred, guard }).is_err() {
-            self.metrics.record_dropped(DropReason::NoMember);
+        if let Err(rejected) = self.queue.try_send(Orphan { message: message.clone(), unserved, preferred, guard }) {
+            let filter = rejected.into_inner().unserved.group;
+            let is_guaranteed = message.qos > QoS::AtMostOnce && self.has_persistent_member(&filter);
+            self.metrics.record_loss(Loss::of_share(LossReason::NoMember, &filter).guaranteed_if(is_guaranteed), 1);
         }
     }
 

@@ -85,6 +85,14 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    /// Returns true if the rule could not decide on the message, and no dead letter keeps it.
+    pub(super) fn is_skipped_without_dead_letter(&self, fields: &RecordFields<'_>) -> bool {
+        match self.output {
+            Ok(RuleOutput::Filtered) => self.rule.statement.is_basic() && fields.has_read_oversized_json(),
+            _ => self.error().is_some() && !self.context.has_format_8,
+        }
+    }
+
     /// Returns true if the selected elements are not from the array that the statement reads.
     pub(super) fn reads_another_array(&self) -> bool {
         self.only.is_some_and(|only| only.array_length != self.iteration.length)

@@ -31,11 +31,11 @@ use crate::{
         shares::{DiskLimit, SinkUsage},
         usage::SpoolUsage,
     },
-    metrics::{DropReason, Metrics},
+    metrics::Metrics,
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, EventKind, InboxLog, PendingOutcome};
+use rollcall_contracts::{Admission, EventKind, InboxLog, Loss, LossReason, LossSubject, PendingOutcome};
 use rollcall_inbox::{Export, Exports, InboxQueryResponse, Operation, Query, SpoolId};
 use rollcall_resources::{
     CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind,
@@ -44,7 +44,7 @@ use rollcall_resources::{
         WhenFull,
     },
 };
-use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, Record};
+use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, QoS, Record};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -131,8 +131,11 @@ impl Exporter {
     /// Returns true if a rule or the history may select a message on this topic.
     #[must_use]
     pub fn wants(&self, topic: &str) -> bool {
-        (self.rules.is_configured() && matching_rules(&self.rules.load(), topic).next().is_some())
-            || (self.history.is_configured() && self.histories(topic).next().is_some())
+        self.has_rule(topic) || (self.history.is_configured() && self.histories(topic).next().is_some())
+    }
+
+    pub(crate) fn has_rule(&self, topic: &str) -> bool {
+        self.rules.is_configured() && matching_rules(&self.rules.load(), topic).next().is_some()
     }
 
     /// Estimates the work of the matching rules for each byte of a message.
@@ -226,7 +229,7 @@ impl Exporter {
             }
             Ok(())
         };
-        let mut dead_letters = Vec::new();
+        let (mut dead_letters, mut unevaluated) = (Vec::new(), 0);
         // All `SELECT *` rules and the history share one copy.
         let (mut unchanged, mut exports) = (empty.clone(), Vec::new());
         let mut passing = SmallVec::<[_; 2]>::new();
@@ -252,6 +255,7 @@ impl Exporter {
                     letter.record = Arc::new(evaluation.failure_letter(reason));
                 }
             }
+            unevaluated += usize::from(evaluation.is_skipped_without_dead_letter(&fields));
             results.push((&rule.name, result, evaluation.error().cloned()));
             if matches!(evaluation.output, Ok(RuleOutput::Unchanged)) {
                 let start = unchanged.spools.len();
@@ -268,6 +272,9 @@ impl Exporter {
             }
         }
         // Counted only now, because a message that is rejected for a full spool is evaluated again.
+        if unevaluated > 0 && record.message.qos > QoS::AtMostOnce {
+            self.metrics.record_loss(Loss::of_client(LossReason::EvaluationFailed, &record.client_id), unevaluated);
+        }
         for (rule, result, error) in results {
             self.rule_counters.record(rule, result);
             if let Some(error) = error {
@@ -425,7 +432,21 @@ impl Exporter {
 
     /// Returns `None` to skip records that the publisher does not wait for, if the group's queue is full.
     fn log_for(&self, planned: &PlannedExports) -> Option<&dyn InboxLog> {
-        self.log.as_deref().filter(|log| planned.is_required() || log.wait_for_capacity(planned.group).is_none())
+        let log =
+            self.log.as_deref().filter(|log| planned.is_required() || log.wait_for_capacity(planned.group).is_none());
+        if log.is_none() {
+            self.record_unproposed_drops(planned);
+        }
+        log
+    }
+
+    /// The group reports the drops at full spools, unless it never receives them.
+    fn record_unproposed_drops(&self, planned: &PlannedExports) {
+        for spool in planned.exports.iter().flat_map(|export| &export.dropped) {
+            if let SpoolId::Sink(name) = spool {
+                self.metrics.record_loss(Loss::new(LossReason::SpoolFull, LossSubject::Sink(name.clone())), 1);
+            }
+        }
     }
 
     fn propose_to_group(
@@ -444,7 +465,9 @@ impl Exporter {
         };
         let is_congested = |group| self.log.as_ref().is_some_and(|log| log.wait_for_capacity(group).is_some());
         if self.groups_of(&planned).any(is_congested) {
-            return self.metrics.record_dropped(DropReason::EventQueueFull);
+            self.record_unproposed_drops(&planned);
+            let loss = Loss::of_client(LossReason::EventsFull, &record.client_id);
+            return self.metrics.record_loss(loss.guaranteed_if(planned.is_required()), 1);
         }
         drop(self.propose(&planned, incarnation, None));
     }

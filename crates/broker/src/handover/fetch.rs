@@ -34,7 +34,6 @@ use crate::{
         Handover, LocalCandidate,
         locate::{SessionLocation, SessionLookup, locate_session},
     },
-    metrics::DropReason,
     peers::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, call_peer,
         wire::{PeerReply, PeerRequest},
@@ -43,7 +42,7 @@ use crate::{
     sessions::{SessionRequest, Sessions, store::SessionsUnavailable},
 };
 use futures_util::future::join_all;
-use rollcall_contracts::{ClaimGranted, SessionLinks, is_event_topic};
+use rollcall_contracts::{ClaimGranted, Loss, LossReason, SessionLinks, is_event_topic};
 use rollcall_routing::split_shared;
 use rollcall_session::ConnectRefusal;
 use rollcall_types::{BootTime, Epoch, FeedPosition, NodeId, PartitionId};
@@ -160,7 +159,7 @@ impl Handover {
         let served = SessionClaim { epoch: sought.new_epoch, incarnation };
         let (until, left_out) =
             session.import(copied, served, self.session_limits.memory_queue(&session.username), self.lease.now());
-        (0..left_out).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
+        self.metrics.record_loss(Loss::of_client(LossReason::QueueFull, &session.client_id), left_out);
         let is_kept = self.store_incoming_session(&session, until);
         self.confirm(links.clone(), node, sought).await;
         if !is_kept {

@@ -6,10 +6,10 @@ use crate::{
         handover::{ExportedSession, ResumeCriteria, SessionExportError},
     },
     handover::Handover,
-    metrics::DropReason,
     peers::wire::{LocateSessionRequest, PeerReply, SessionChangeResult, encode, encode_session, parse_client_id},
 };
 use bytes::Bytes;
+use rollcall_contracts::{Loss, LossReason, LossSubject};
 use rollcall_session::CloseReason;
 use rollcall_types::{Epoch, FeedPosition, PartitionId};
 use std::{sync::Arc, time::Duration};
@@ -152,7 +152,7 @@ impl Handover {
         let (reply, left_out) = encode_session(copied)?;
         if left_out > 0 {
             tracing::warn!(left_out, "session is too large to hand over; its newest messages were dropped");
-            (0..left_out).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
+            self.metrics.record_loss(Loss::new(LossReason::QueueFull, LossSubject::Unknown), left_out);
         }
         Ok(reply)
     }

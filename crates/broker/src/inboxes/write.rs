@@ -66,8 +66,8 @@ impl Inboxes {
         self.log.as_ref().map(|log| log.propose(group, incarnation, Operation::Publish(publish))).into()
     }
 
-    /// Offers a message to the members of a shared subscription in one inbox group. Returns false if no member accepted
-    /// it.
+    /// Offers a message to the members of a shared subscription in one inbox group. Returns whether a member accepted
+    /// it, or `None` if the group did not respond.
     pub(crate) async fn offer_to_members(
         &self,
         group: InboxGroup,
@@ -75,16 +75,16 @@ impl Inboxes {
         filter: &Arc<str>,
         choice: MemberChoice,
         id: u64,
-    ) -> bool {
+    ) -> Option<bool> {
         if let Some(room) = self.wait_for_capacity([group].into_iter())
             && timeout(CAPACITY_TIMEOUT, room).await.is_err()
         {
-            return false;
+            return None;
         }
-        let Some(incarnation) = self.lease.serving() else { return false };
+        let incarnation = self.lease.serving()?;
         let to = Recipients { shared: vec![filter.clone()], choice, ..Recipients::default() };
         let publish = Publish { message: message.clone(), publisher: None, id, to };
-        let outcome = self.propose_publish(group, incarnation, publish).await;
-        matches!(outcome, Some(Ok(Outcome::Queued(queued))) if queued.unserved.is_empty())
+        let outcome = self.propose_publish(group, incarnation, publish).await?.ok()?;
+        Some(matches!(outcome, Outcome::Queued(queued) if queued.unserved.is_empty()))
     }
 }

@@ -4,8 +4,8 @@ use crate::{client_session::handover::ExportedSession, peers::call_batch::CallBa
 use bytes::Bytes;
 use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
-    ConnectionRecord, ConnectionTraffic, DelayedSubscriber, LoginSelector, PacketFilter, PolicyImpact, RefreshProgress,
-    Refusal, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
+    ClientLoss, ConnectionRecord, ConnectionTraffic, DelayedSubscriber, LoginSelector, PacketFilter, PolicyImpact,
+    RefreshProgress, Refusal, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
 };
 use rollcall_inbox::{Audience, ClientBacklog, CongestedTopic, CongestionQuery, FoundSubscription, SubscriptionSearch};
 use rollcall_presence::ReplacedClaim;
@@ -176,6 +176,8 @@ pub(crate) enum PeerRequest {
     RefreshLogins(Box<RefreshRequest>),
     /// Returns the topics for which a republish sink must wait. Read-only. Needs format 8.
     ListCongestedTopics(CongestionQuery),
+    /// Lists the client's entries in the node's ledger of losses. Read-only.
+    ListLosses(ClientId),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -262,6 +264,7 @@ pub(crate) enum PeerReply {
     StandbyWills(StandbyReply),
     Refresh(RefreshProgress),
     CongestedTopics(Vec<CongestedTopic>),
+    Losses(Vec<ClientLoss>),
 }
 
 /// The recipients on one node that a waiting source delays.

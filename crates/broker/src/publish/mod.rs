@@ -45,7 +45,7 @@ use crate::{
     locations::Locator,
     metrics::{DropReason, Metrics},
     modifiers::Modifiers,
-    permissions::target_client,
+    permissions::{is_reserved, target_client},
     publish::{
         full_queues::QueueCheck,
         inbox_writer::InboxWriter,
@@ -57,9 +57,10 @@ use crate::{
     resources::Resources,
     retained::Retained,
 };
-use rollcall_contracts::{Admission, LeaseGate, PeerPublisher, mutants::Mutant};
+use rollcall_contracts::{Admission, LeaseGate, Loss, LossReason, PeerPublisher, mutants::Mutant};
+use rollcall_routing::IgnoreConditions;
 use rollcall_session::{ClientLimit, PublishOutcome, Receipt};
-use rollcall_types::{Message, QoS, QueuePolicy};
+use rollcall_types::{ClientId, Message, Protocol, QoS, QueuePolicy};
 use std::{
     hash::{BuildHasher as _, RandomState},
     sync::{Arc, atomic::AtomicU64},
@@ -203,7 +204,10 @@ impl Publisher {
     fn authorize(&self, from: &Connection, message: &Message) -> Result<(), PublishOutcome> {
         self.metrics.record_received(message);
         if !self.permissions.may_publish(from, message) {
-            self.metrics.record_dropped(DropReason::NotAuthorized);
+            // MQTT 3 cannot reject a publish.
+            let is_lost = from.protocol != Protocol::V5 && self.is_guaranteed(&from.client_id, message);
+            self.metrics
+                .record_loss(Loss::of_client(LossReason::PublishDenied, &from.client_id).guaranteed_if(is_lost), 1);
             self.metrics.topics.record_undelivered(&message.topic);
             self.refusals.record_for(from, Requester::of(from, &*self.admission).publish_denied(message));
             return Err(PublishOutcome::NotAuthorized);
@@ -220,6 +224,20 @@ impl Publisher {
             from.rate.lock().refund();
             PublishOutcome::OverQuota { retry_after_ms: retry_delay_ms(refusal) }
         })
+    }
+
+    /// Returns true if the message has QoS 1 or 2, and a persistent session or a sink may want its topic.
+    pub(crate) fn is_guaranteed(&self, from: &ClientId, message: &Message) -> bool {
+        message.qos > QoS::AtMostOnce
+            && !is_reserved(&message.topic)
+            && (target_client(&message.topic).is_some()
+                || self.exporter.has_rule(&message.topic)
+                || self.has_inbox_route(from, &message.topic))
+    }
+
+    /// Plans the message like an event, which advances no round robin.
+    fn has_inbox_route(&self, from: &ClientId, topic: &str) -> bool {
+        !self.peers.plan_event_fan_out(topic, from, &IgnoreConditions).inboxes.is_empty()
     }
 
     /// Step 2: Applies the enhancement rules. Later steps may run again after a wait, but this one does not.
@@ -306,8 +324,8 @@ impl Publisher {
     }
 
     /// Runs the asynchronous part of storing a retained message or sending a point-to-point message, then routes the
-    /// message. A retained message is committed before it is routed, so that no subscriber receives a message that the
-    /// store rejects, and so that a client that subscribes after the lookup finds it in the store.
+    /// message. A retained message is committed before it is routed, so that no subscriber receives a message that is
+    /// rejected, and so that a client that subscribes after the lookup finds it in the store.
     async fn commit_then_route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
         if Mutant::LookupBeforeRetainedCommit.is_on() {
             let outcome = self.route(from, message).outcome().await;
@@ -336,7 +354,7 @@ impl Publisher {
         if message.retain
             && from.republished().is_none()
             && delayed.is_none()
-            && let Err(verdict) = self.retained.store_message(message, from.client_id()).await
+            && let Err(verdict) = self.retain(from, message).await
         {
             return PublishProgress::Complete(verdict);
         }
@@ -346,6 +364,21 @@ impl Publisher {
             None => spread,
             Some(reached) => self.merge_direct_result(spread, reached, self.delivery.backpressure_wait(slow)).await,
         }
+    }
+
+    /// A limit rejects the message only if its publisher learns of that. Otherwise the message is still delivered.
+    async fn retain<O: Origin>(&self, from: &O, message: &Arc<Message>) -> Result<(), PublishOutcome> {
+        let stored = self.retained.store_message(message, from.client_id()).await;
+        if stored != Err(PublishOutcome::RetainedLimit)
+            || from.sees_rejection(message.qos)
+            || Mutant::RetainedLimitDropsMessage.is_on()
+        {
+            return stored;
+        }
+        if let Some(connection) = from.connection() {
+            connection.record_finding(UndeliveredCause::NotRetained, &message.topic);
+        }
+        Ok(())
     }
 
     /// Combines the outcome of a point-to-point delivery with the outcome of routing the same message to subscribers.
@@ -416,10 +449,5 @@ impl Publisher {
     /// Counts the publishes that were still waiting when their connection ended.
     pub fn count_unprocessed(&self, publishes: u64) {
         (0..publishes).for_each(|_| self.metrics.record_dropped(DropReason::PublisherGone));
-    }
-
-    /// Counts a message that was dropped because it exceeds the subscriber's maximum packet size.
-    pub fn count_dropped_too_large(&self) {
-        self.metrics.record_dropped(DropReason::TooLarge);
     }
 }

@@ -9,7 +9,7 @@ use rollcall_contracts::Account;
 use rollcall_inbox::{Recipients, RecordSequence};
 use rollcall_routing::hash_of_client;
 use rollcall_session::Receipt;
-use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageId, RetainedVersion};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageId, Protocol, QoS, RetainedVersion};
 use std::{net::IpAddr, num::NonZeroU16, sync::Arc};
 
 /// The publisher of a message, with or without an MQTT connection.
@@ -30,6 +30,11 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     /// Returns true if the message is the will of a connection that was taken over.
     fn is_will(&self) -> bool {
         self.will_id().is_some()
+    }
+
+    /// Returns true if the publisher can be sent an error for a message with this QoS.
+    fn sees_rejection(&self, qos: QoS) -> bool {
+        !self.is_will() && self.connection().is_none_or(|one| one.protocol == Protocol::V5 && qos > QoS::AtMostOnce)
     }
 
     /// Returns the deduplication id of such a will.

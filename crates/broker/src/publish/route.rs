@@ -24,7 +24,7 @@ use futures_util::{
     FutureExt as _,
     future::{BoxFuture, OptionFuture},
 };
-use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks, mutants::Mutant};
+use rollcall_contracts::{FanOut, Loss, LossReason, MessageFields, PeerAcks, PendingAcks, mutants::Mutant};
 use rollcall_inbox::is_will_id;
 use rollcall_routing::{PatternMatch, Strategy};
 use rollcall_session::PublishOutcome;
@@ -238,6 +238,13 @@ impl Publisher {
         has_inboxes: bool,
     ) -> PublishProgress {
         let (message, session) = (fields.message(), from.connection().map(|connection| &*connection.session));
+        // So far, only the conditions of inboxes and shared subscriptions have been evaluated.
+        if fields.exceeds_limits()
+            && message.qos > QoS::AtMostOnce
+            && self.has_inbox_route(from.client_id(), &message.topic)
+        {
+            self.metrics.record_loss(Loss::of_client(LossReason::EvaluationFailed, from.client_id()), 1);
+        }
         let mut slow = Backpressure::default();
         let DeliverySummary { matched, unserved } =
             self.delivery.deliver(message, fields, session, &spread.local, &mut slow);

@@ -199,7 +199,7 @@ impl Retained {
             self.session_limits.memory_queue(&connection.session.username),
             self.lease.now(),
         );
-        (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
+        self.record_held_back_drops(&connection, dropped);
     }
 
     async fn serve_page(self: Arc<Self>, mut request: Box<RetainedRequest>) -> PageOutcome {

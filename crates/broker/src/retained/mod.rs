@@ -20,7 +20,7 @@ use crate::{
     system_topics::SystemTopics,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{LeaseGate, RetainError, RetainedPosition, RetainedStore};
+use rollcall_contracts::{LeaseGate, LossReason, RetainError, RetainedPosition, RetainedStore};
 use rollcall_session::{PublishOutcome, RequestedSubscription};
 use rollcall_types::{ClientId, Message, QoS, RetainedVersion, split_shared};
 use std::{num::NonZeroU32, sync::Arc};
@@ -184,12 +184,21 @@ impl Retained {
 
     /// Undoes one call of [`Retained::hold_live_messages`].
     pub fn release_live_messages(&self, connection: &Connection) {
-        for _ in 0..connection
+        let dropped = connection
             .session
-            .release_hold(self.session_limits.memory_queue(&connection.session.username), self.lease.now())
-        {
-            self.metrics.record_dropped(DropReason::QueueFull);
+            .release_hold(self.session_limits.memory_queue(&connection.session.username), self.lease.now());
+        self.record_held_back_drops(connection, dropped);
+    }
+
+    fn record_held_back_drops(&self, connection: &Connection, dropped: usize) {
+        if dropped > 0 {
+            self.metrics.record_loss(connection.session.loss_from_memory(LossReason::QueueFull), dropped);
         }
+    }
+
+    /// Returns true if a request may wait for a suspension to end, which leaves half of the queue to the others.
+    pub(crate) fn has_spare_capacity(&self) -> bool {
+        self.permits.available_permits() > REQUESTS_MAX / 2
     }
 }
 

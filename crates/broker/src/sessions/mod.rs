@@ -12,6 +12,7 @@ use crate::{
     delivery::shared::SharedDispatcher,
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
+    metrics::Metrics,
     resources::Resources,
     session_events::SessionEvents,
     session_limits::SessionLimits,
@@ -19,7 +20,7 @@ use crate::{
     subscriptions::{GrantedSubscription, Subscriptions},
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, LeaseGate, SubscriptionChange};
+use rollcall_contracts::{Account, LeaseGate, LossReason, SubscriptionChange};
 use rollcall_inbox::Operation;
 use rollcall_session::{AttachParams, ConnectRequest};
 use rollcall_types::{BootTime, ClientId, Incarnation};
@@ -47,6 +48,7 @@ pub(crate) struct SessionRequest {
 
 /// Creates, resumes, stores and ends the sessions of this node.
 pub struct Sessions {
+    metrics: Arc<Metrics>,
     lease: Arc<dyn LeaseGate>,
     session_limits: Arc<SessionLimits>,
     registry: Arc<Registry>,
@@ -74,6 +76,7 @@ impl Sessions {
         detached: Arc<dyn SessionStore>,
     ) -> Arc<Self> {
         Arc::new(Sessions {
+            metrics: resources.metrics.clone(),
             lease: resources.lease.clone(),
             session_limits: resources.session_limits.clone(),
             registry: resources.registry.clone(),
@@ -178,6 +181,7 @@ impl Sessions {
                 self.subscriptions.announce_online_change(session);
                 if !is_kept {
                     tracing::warn!("cannot store an offline session; the session was ended");
+                    self.metrics.record_loss(session.loss_from_memory(LossReason::SessionNotStored), 1);
                     self.end(session);
                 }
             }
@@ -200,7 +204,9 @@ impl Sessions {
         if session.has_inbox() {
             return drop(self.detach_from_inbox(session, true));
         }
+        let (loss, queued) = (session.loss_from_memory(LossReason::SessionDeleted), session.outstanding().messages);
         let orphans = session.end();
+        self.metrics.record_loss(loss, queued.saturating_sub(orphans.len()));
         let subscriptions = self.unregister(session);
         self.session_events.report_session_end(session, subscriptions);
         self.limits.update_subscription_gauge();
@@ -221,8 +227,10 @@ impl Sessions {
     pub fn end_expired(&self) {
         let now = self.lease.now();
         for DetachedSession(session) in self.detached.take_expired(now, SWEEP_MAX) {
+            let (loss, queued) = (session.loss_from_memory(LossReason::SessionExpired), session.outstanding().messages);
             // Skip a session that was resumed in the meantime.
             if let Some(orphans) = session.end_if_expired(now) {
+                self.metrics.record_loss(loss, queued.saturating_sub(orphans.len()));
                 self.persistent_in_memory.lock().remove(&session.number);
                 let subscriptions = self.subscriptions.remove_all(&session);
                 self.session_events.report_session_end(&session, subscriptions);
@@ -237,6 +245,7 @@ impl Sessions {
     pub async fn end_from_earlier_terms(&self, serving: Incarnation) {
         let away = self.subscriptions.offline_sessions();
         for (place, session) in away.iter().filter(|session| session.incarnation() < serving).enumerate() {
+            self.metrics.record_loss(session.loss_from_memory(LossReason::SessionNotStored), 1);
             self.end(session);
             if place % END_BATCH == END_BATCH - 1 {
                 tokio::task::yield_now().await;

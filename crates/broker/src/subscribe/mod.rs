@@ -267,9 +267,15 @@ impl SubscribeHandler {
         let max =
             SubscriptionLimits { per_client: self.config.client_filters, total: self.limits.local_subscriptions_max() };
         let mut paths = PathChange::default();
-        let answer = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
+        let answer = |SubscribeRequest { subscription, refusal, may_suspend, .. }: &SubscribeRequest| {
             let forbidden = || self.refusal_code(connection, subscription).map(SubscribeResult::Refused);
             if let Some(refusal) = refusal.or_else(forbidden) {
+                if *may_suspend
+                    && refusal == SubscribeResult::Refused(ReasonCode::NotAuthorized)
+                    && self.subscriptions.add_suspended(connection, subscription, max)
+                {
+                    return SubscribeResult::Granted { qos: subscription.qos, is_new: true };
+                }
                 self.record_refusal(connection, subscription, refusal);
                 return refusal;
             }

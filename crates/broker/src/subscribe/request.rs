@@ -13,6 +13,8 @@ pub(crate) struct SubscribeRequest {
     pub(crate) retain_handling: RetainHandling,
     /// The result, if the request is already rejected.
     pub(crate) refusal: Option<SubscribeResult>,
+    /// If true, a denied subscription is granted as suspended.
+    pub(crate) may_suspend: bool,
 }
 
 impl SubscribeRequest {
@@ -34,6 +36,7 @@ impl SubscribeRequest {
                 subscription: Subscription { filter, qos, no_local, retain_as_published, subscription_id, condition },
                 retain_handling,
                 refusal: refused.map(SubscribeResult::Refused),
+                may_suspend: false,
             }
         };
         filters.iter().map(convert).collect()
@@ -42,7 +45,12 @@ impl SubscribeRequest {
 
 impl From<Subscription> for SubscribeRequest {
     fn from(subscription: Subscription) -> Self {
-        SubscribeRequest { subscription, retain_handling: RetainHandling::AtSubscribe, refusal: None }
+        SubscribeRequest {
+            subscription,
+            retain_handling: RetainHandling::AtSubscribe,
+            refusal: None,
+            may_suspend: false,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use crate::{
     retained::Retained,
     subscribe::{SubscribeHandler, request::SubscribeRequest},
 };
+use rollcall_contracts::RetainedPosition;
 use rollcall_session::{RetainHandling, SubscribeResult};
 use rollcall_types::Subscription;
 use std::sync::Arc;
@@ -35,6 +36,32 @@ impl ServerSubscriber {
             }
         }
         self.retained.release_live_messages(connection);
+        results
+    }
+
+    /// Adds denied subscriptions as suspended, so that they start once they are allowed. An inbox needs format 8 for that.
+    pub(crate) async fn subscribe_suspended(
+        &self,
+        connection: &Arc<Connection>,
+        subscriptions: Vec<Subscription>,
+    ) -> Vec<SubscribeResult> {
+        if subscriptions.is_empty()
+            || connection.session.inbox.as_ref().is_some_and(|link| !link.group.log.has_format_8())
+        {
+            return Vec::new();
+        }
+        let retain_handling =
+            if self.retained.has_spare_capacity() { RetainHandling::AtSubscribe } else { RetainHandling::Never };
+        let request =
+            |subscription| SubscribeRequest { subscription, retain_handling, refusal: None, may_suspend: true };
+        let requests = subscriptions.iter().cloned().map(request).collect();
+        let results = self.subscriber.subscribe_admitted(connection, &[], requests).results().await;
+        for (Subscription { filter, qos, subscription_id, .. }, result) in subscriptions.into_iter().zip(&results) {
+            // This request waits for the suspension to end, whereas `send_for_filter` would send `$SYS` messages now.
+            if retain_handling.sends_retained(&filter, result) {
+                self.retained.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
+            }
+        }
         results
     }
 }

@@ -344,6 +344,7 @@ impl Subscriptions {
         self.add_locked(&mut inner, session, filter, options);
         drop(inner);
         if let Some(calls) = connection.calls.get() {
+            connection.record_subscribed(filter);
             calls.changed.notify_waiters();
         }
         Ok(AddedSubscription { is_new, path })

@@ -3,13 +3,14 @@
 
 use crate::{
     client_session::ClientSession,
+    connection::Connection,
     subscriptions::{
-        Subscriptions,
+        SubscriptionLimits, Subscriptions,
         options::{InboxSwitch, SubscriptionOptions},
     },
 };
 use rollcall_inbox::{Operation, SuspensionChange, mark_suspended};
-use rollcall_types::Subscription;
+use rollcall_types::{ClientId, Subscription};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The suspended subscriptions of this node, keyed by session number and filter.
@@ -103,6 +104,32 @@ impl Subscriptions {
         let inner = self.inner.read();
         mark_suspended(&mut subscriptions, &inner.suspended.filters_of(session));
         write(subscriptions)
+    }
+
+    /// Adds a subscription that is suspended from the start. Returns false if it exists or exceeds a limit.
+    pub(crate) fn add_suspended(
+        &self,
+        connection: &Connection,
+        subscription: &Subscription,
+        max: SubscriptionLimits,
+    ) -> bool {
+        let (session, options) = (&connection.session, self.options_for(subscription));
+        let mut inner = self.inner.write();
+        let is_added = session.is_attached_to(connection.number)
+            && inner.options(session, &subscription.filter).is_none()
+            && (max.per_client == 0 || inner.count_of(session) < max.per_client)
+            && inner.len() < max.total;
+        if is_added {
+            inner.suspended.insert(session, subscription.filter.clone(), options);
+        }
+        is_added
+    }
+
+    /// Returns the number of suspended subscriptions, and the client of one of them.
+    pub(crate) fn suspensions(&self) -> Option<(u64, ClientId)> {
+        let inner = self.inner.read();
+        let client_id = inner.suspended.sessions().next()?.client_id.clone();
+        Some((inner.suspended.len() as u64, client_id))
     }
 
     pub(crate) fn is_suspended(&self, session: &ClientSession, filter: &str) -> bool {

@@ -5,7 +5,7 @@
 //! reconnect waits for a fenced node.
 
 use crate::{
-    metrics::{DropReason, Metrics},
+    metrics::Metrics,
     peers::{
         PEER_REQUEST_TIMEOUT, PeerClient,
         wire::{PeerReply, PeerRequest, StandbyReply, StandbyRequest},
@@ -18,7 +18,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_contracts::{LeaseGate, PresenceStore};
+use rollcall_contracts::{LeaseGate, Loss, LossReason, LossSubject, PresenceStore};
 use rollcall_presence::FeedEntry;
 use rollcall_types::{ClientId, FeedPosition, Incarnation, NodeId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -204,9 +204,8 @@ impl WillFailover {
             let (request, incarnation) = {
                 let mut state = replica.state.lock();
                 state.set_incarnation(self.serving_as_replica(partition));
-                for _ in 0..state.queue.expire(Instant::now()) {
-                    self.metrics.record_dropped(DropReason::NoMember);
-                }
+                let expired = state.queue.expire(Instant::now());
+                self.metrics.record_loss(Loss::new(LossReason::NoMember, LossSubject::Unknown), expired);
                 if state.queue.is_idle() {
                     state.has_task = false;
                     return;

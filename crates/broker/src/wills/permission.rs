@@ -7,13 +7,12 @@ use crate::{
         denials::{Denial, Requester},
         refusals::DeniedClient,
     },
-    metrics::DropReason,
     modifiers::Modifiers,
     permissions::{Permissions, target_client},
     wills::Wills,
 };
 use rollcall_cluster::{CredentialRules, DecidedBy};
-use rollcall_contracts::{Account, PermissionRequest, RefusedAction};
+use rollcall_contracts::{Account, Loss, LossReason, PermissionRequest, RefusedAction};
 use rollcall_presence::{set_will_owner, split_will_owner};
 use rollcall_types::{ClientId, Epoch, Message, Will};
 use serde::{Deserialize, Serialize};
@@ -122,17 +121,19 @@ impl Wills {
 
     /// Counts and records a will that [`Wills::message_if_authorized`] rejected. One node calls it for each will.
     pub fn record_unauthorized(&self, client_id: &ClientId, will: &Will) {
-        self.metrics.record_dropped(DropReason::NotAuthorized);
         let (message, owner) = split_will_owner(will);
         let is_revoked = owner.as_deref().is_some_and(is_revoked_by_refresh);
-        let Some(SessionIdentity { account, source }) = owner.and_then(|owner| {
+        let identity = owner.and_then(|owner| {
             let WillOwner { username, identity, .. } = postcard::from_bytes(&owner).ok()?;
             SessionIdentity::from_bytes(username, identity)
-        }) else {
-            return;
-        };
+        });
+        // Deleting a user is a request to discard its wills.
+        let is_deleted = identity.as_ref().is_some_and(|identity| self.admission.is_deleted(&identity.account));
+        let is_lost = !is_deleted && self.publisher.is_guaranteed(client_id, &message);
+        self.metrics.record_loss(Loss::of_client(LossReason::WillDenied, client_id).guaranteed_if(is_lost), 1);
+        let Some(SessionIdentity { account, source }) = identity else { return };
         let client_id = client_id.as_str();
-        let denial = match self.admission.is_deleted(&account) {
+        let denial = match is_deleted {
             true => {
                 Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), "the user was deleted".into())
             }

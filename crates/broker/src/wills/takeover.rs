@@ -140,7 +140,7 @@ impl Wills {
         self.send_ordering_marker(client_id, &will.topic, will.qos).await;
         self.send_marker_to_members(client_id, &will.topic, will.qos).await;
         tracing::debug!(%client_id, ?verdict, "published the will of a connection that was taken over");
-        !matches!(verdict, PublishOutcome::Failed | PublishOutcome::Unavailable { .. } | PublishOutcome::RetainedLimit)
+        !matches!(verdict, PublishOutcome::Failed | PublishOutcome::Unavailable { .. })
     }
 
     /// The caller sets the timeout.

@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_broker::{Broker, BrokerConfig, Extensions, HeldClaim, MemorySessions};
 use rollcall_contracts::{
-    Account, CallDenied, CallError, CallFailure, CallOutcome, DataPlane, DeviceCall, HttpPublisher, Role, SessionLinks,
+    Account, CallDenied, CallError, CallFailure, CallOutcome, DataPlane, DeviceCall, Diagnostics, HttpPublisher, Role,
+    SessionLinks,
 };
 use rollcall_types::{Message, MessageId, MessageProperties, NodeId};
 use std::{
@@ -256,4 +257,19 @@ async fn a_drained_node_calls_a_device_on_another_node() {
         nodes.owner.publish(nodes.device.connection(), &correlated("reply", b"this"));
     });
     assert_eq!(outcome, Ok(CallOutcome::Answered(correlated("reply", b"this"))));
+}
+
+#[tokio::test]
+async fn a_call_without_a_matching_filter_is_a_finding_until_the_device_subscribes() {
+    let nodes = Nodes::start().await;
+    let causes = async || {
+        let (_, connection) = nodes.owner.broker.diagnostics.client_activity(&id("device")).await.connections.remove(0);
+        Vec::from_iter(connection.undelivered.into_iter().map(|one| one.cause))
+    };
+    nodes.owner.broker.subscriber.unsubscribe(nodes.device.connection(), &[TOPIC.to_owned()], &[]).unwrap();
+    assert_eq!(nodes.unreceived_call().await, Ok(CallOutcome::NotSent(CallFailure::NotSubscribed)));
+    nodes.owner.subscribe(&nodes.device, "commands");
+    assert_eq!(causes().await, ["not_subscribed"]);
+    nodes.owner.subscribe(&nodes.device, "+");
+    assert_eq!(causes().await, [""; 0]);
 }

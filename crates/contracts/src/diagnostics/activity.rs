@@ -18,6 +18,8 @@ pub struct ClientActivity {
     pub unacknowledged_ms: u64,
     /// The counters of the newest open connection.
     pub traffic: Option<ConnectionTraffic>,
+    /// Several nodes may have an entry for the same reason.
+    pub losses: Vec<crate::ClientLoss>,
 }
 
 /// What a connection has transferred since its CONNECT was accepted.

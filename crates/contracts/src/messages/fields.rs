@@ -12,6 +12,9 @@ use std::sync::atomic::{self, AtomicU64};
 
 /// Larger payloads are not parsed, so their JSON fields are NULL.
 const JSON_BYTES_MAX: usize = 1_024 * 1_024;
+/// The white space that is skipped to recognize an oversized payload as JSON.
+const JSON_INDENT_MAX: usize = 64;
+
 /// More user properties than this are sorted once instead of being scanned for each name.
 const SCANNED_PROPERTIES_MAX: usize = 64;
 /// The work that the conditions of one message may do on a thread that serves other clients: about half a millisecond.
@@ -50,6 +53,9 @@ pub struct MessageFields<'a> {
     json: OnceCell<Json>,
     /// True once the payload is known not to be UTF-8.
     is_binary: Cell<bool>,
+    /// True once the current evaluation has read a field of JSON that is too large to parse.
+    has_read_oversized: Cell<bool>,
+    exceeds_limits: Cell<bool>,
     /// The positions of the user properties, ordered by name and then by position.
     sorted_properties: OnceCell<Vec<usize>>,
     last_result: Cell<Option<(ConditionId, bool)>>,
@@ -64,6 +70,8 @@ impl<'a> MessageFields<'a> {
             publisher,
             json: OnceCell::new(),
             is_binary: Cell::new(false),
+            has_read_oversized: Cell::new(false),
+            exceeds_limits: Cell::new(false),
             sorted_properties: OnceCell::new(),
             last_result: Cell::new(None),
             limit: None,
@@ -115,6 +123,34 @@ impl<'a> MessageFields<'a> {
         result
     }
 
+    /// Returns true if a condition has rejected the message at a limit on work or JSON size, so it might have passed.
+    #[must_use]
+    pub fn exceeds_limits(&self) -> bool {
+        self.exceeds_limits.get()
+    }
+
+    /// Carries [`Self::exceeds_limits`] over from the evaluation of the known results.
+    #[must_use]
+    pub fn exceeding_limits(self, exceeds_limits: bool) -> Self {
+        self.exceeds_limits.set(exceeds_limits);
+        self
+    }
+
+    /// Returns true if the payload starts like JSON, but is too large to parse.
+    #[must_use]
+    pub fn is_oversized_json(&self) -> bool {
+        let payload = self.message.payload.as_slice();
+        let mut start = payload.strip_prefix(BYTE_ORDER_MARK).unwrap_or(payload).iter().take(JSON_INDENT_MAX);
+        payload.len() > JSON_BYTES_MAX && matches!(start.find(|byte| !byte.is_ascii_whitespace()), Some(b'{' | b'['))
+    }
+
+    fn finish_evaluation(&self, passes: bool) -> bool {
+        if self.has_read_oversized.take() && !passes {
+            self.exceeds_limits.set(true);
+        }
+        passes
+    }
+
     fn payload_text(&self) -> Option<&str> {
         if self.is_binary.get() {
             return None;
@@ -130,6 +166,7 @@ impl<'a> MessageFields<'a> {
         if payload.len() > JSON_BYTES_MAX
             || (self.json.get().is_none() && !self.limit.as_ref().is_none_or(is_affordable))
         {
+            self.has_read_oversized.set(self.is_oversized_json());
             return None;
         }
         let root = self.json.get_or_init(|| {
@@ -172,11 +209,12 @@ impl<'a> MessageFields<'a> {
         }
         let (result, unused) = condition.evaluate_within(self, granted).unwrap_or_default();
         // This also fails if the payload was too large to parse, which made its fields NULL.
-        limit.spend(granted - unused).then_some(result)
+        limit.spend(granted - unused).then(|| self.finish_evaluation(result))
     }
 
     fn evaluate(&self, condition: &Condition) -> bool {
-        condition.evaluate(self).unwrap_or_else(|| {
+        condition.evaluate(self).map(|passes| self.finish_evaluation(passes)).unwrap_or_else(|| {
+            self.exceeds_limits.set(true);
             let total = OVER_LIMIT_TOTAL.fetch_add(1, atomic::Ordering::Relaxed) + 1;
             // Logged less and less often, because publishers decide how often this happens.
             if total.is_power_of_two() {

@@ -67,6 +67,9 @@ pub trait InboxLog: Send + Sync + 'static {
     /// Waits until all operations that this node has proposed so far are applied, or its incarnation ends.
     async fn flush(&self);
 
+    /// Returns this node's ledger, to which the groups report what they discard.
+    fn losses(&self) -> Arc<crate::LossLedger>;
+
     /// Calls the closure with the group's state and time if this node is the leader. The closure must return quickly.
     fn inspect_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime));
 }

@@ -102,3 +102,19 @@ fn the_last_result_is_reused_only_for_the_same_id() {
     assert!(!fields.satisfies(no_id, &no));
     assert!(fields.satisfies(yes_id, &yes));
 }
+
+#[test]
+fn only_a_rejection_that_read_oversized_json_exceeds_the_limits() {
+    let (json, binary) = (format!(r#"{{"a":1,"b":"{}"}}"#, "x".repeat(1 << 20)), "x".repeat(2 << 20));
+    for (payload, text, exceeds) in [
+        (&json, "payload.a = 1", true),
+        (&json, "payload.a = 1 OR qos = 1", false),
+        (&json, "qos = 2", false),
+        (&binary, "payload.a = 1", false),
+    ] {
+        let message = message("t", payload.as_str(), &[]);
+        let fields = MessageFields::new(&message, None);
+        let _passes = fields.satisfies(ConditionId::of(text), &Condition::parse(text).unwrap());
+        assert_eq!(fields.exceeds_limits(), exceeds, "{text}");
+    }
+}

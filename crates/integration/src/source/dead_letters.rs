@@ -3,6 +3,7 @@
 use crate::leader::{GroupLeader, RETRY_DELAY};
 use crate::{shared::CHECK_INTERVAL, unix_ms};
 use async_trait::async_trait;
+use rollcall_contracts::{Loss, LossReason, LossSubject};
 use rollcall_inbox::{Advance, SpoolChange, SpoolId};
 use rollcall_resources::integration::{CompiledSource, ConnectorError, Source, SourceDeadLetter, SourceRecord};
 use rollcall_types::EncodedRecord;
@@ -16,6 +17,8 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Returns once each letter is stored, or counted for lack of space. Retried letters already had their space.
 pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>, is_retry: bool) {
     if !is_retry && !leader.node.replication.groups().can_write_format(DEAD_LETTERS_FORMAT) {
+        let loss = Loss::new(LossReason::SourceDropped, LossSubject::Source(source.clone()));
+        leader.node.broker.losses.record(loss, letters.len() as u64);
         return;
     }
     let (id, queue) = (SpoolId::SourceDeadLetters(source.clone()), SpoolId::Source(source.clone()));

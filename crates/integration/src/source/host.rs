@@ -5,7 +5,7 @@ use crate::{Clock, Integration, leader::GroupLeader, metrics, shared::CHECK_INTE
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_broker::{PublishProgress, SourceIdentity};
-use rollcall_contracts::{Account, InboxLog as _, Role};
+use rollcall_contracts::{Account, InboxLog as _, Loss, LossReason, LossSubject, Role};
 use rollcall_inbox::{ClientBacklog, Health, Spool, SpoolChange, SpoolId};
 use rollcall_resources::integration::{CompiledSource, Source};
 use rollcall_session::PublishOutcome;
@@ -57,6 +57,9 @@ pub trait SourceHost: Send + Sync + 'static {
     async fn store_health(&self, health: Health);
 
     async fn add_counts(&self, published: u64, dropped: u64);
+
+    /// Reports records that are gone without a dead letter.
+    fn record_lost(&self, _count: u64) {}
 
     /// Returns once the records may be acknowledged. It never waits for space.
     async fn store_dead_letters(&self, letters: Vec<EncodedRecord>);
@@ -166,6 +169,14 @@ impl SourceHost for LeaderHost {
 
     async fn store_health(&self, health: Health) {
         self.leader.report(&self.id, health).await;
+    }
+
+    fn record_lost(&self, count: u64) {
+        self.leader
+            .node
+            .broker
+            .losses
+            .record(Loss::new(LossReason::SourceDropped, LossSubject::Source(self.name.clone())), count);
     }
 
     async fn add_counts(&self, published: u64, dropped: u64) {

@@ -54,6 +54,7 @@ impl Status {
     pub(super) fn record_report(&mut self, SourceReport { problem, lost }: SourceReport) {
         if lost > 0 {
             tracing::warn!(source = &*self.name, lost, "the other system removed records before they were read");
+            self.host.record_lost(lost);
         }
         self.dropped += lost;
         self.receive_problem = problem;

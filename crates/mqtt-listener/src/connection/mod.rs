@@ -357,10 +357,9 @@ impl Engine {
             Err(SendError::TooLarge) => {
                 let Outgoing::Publish(publish) = outgoing else { return Some(Event::ResponseTooLarge) };
                 self.trace_publish(publish, TraceEvent::TooLarge);
-                self.broker.publisher.count_dropped_too_large();
                 self.record_oversized_delivery(&publish.delivery.message);
                 if let Some(connection) = self.outbound.connection() {
-                    connection.with_session(|session| session.map(|session| session.discard_oversized(publish)));
+                    connection.discard_oversized(publish);
                 }
                 None
             }

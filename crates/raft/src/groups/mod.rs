@@ -40,7 +40,7 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use rollcall_cluster::ClusterState;
-use rollcall_contracts::{ClaimEndListener, PeerLinks, ScaleOut, StatusError};
+use rollcall_contracts::{ClaimEndListener, LossLedger, PeerLinks, ScaleOut, StatusError};
 use rollcall_types::{ClientId, GroupId, InboxGroup, NodeId, NodeName, PartitionId, partition_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,6 +79,7 @@ pub struct Groups {
     /// The format version that the cluster has adopted, cached from the cluster state.
     adopted_format: AtomicU8,
     scale_out: Arc<ScaleOut>,
+    pub(crate) losses: Arc<LossLedger>,
     pub(crate) feed_demands: FeedDemands,
     topology: ArcSwap<Topology>,
     leader_hints: BTreeMap<GroupId, AtomicU64>,
@@ -138,6 +139,7 @@ impl Groups {
             inboxes_bootstrapped,
             adopted_format,
             scale_out: Arc::default(),
+            losses: Arc::default(),
             feed_demands: FeedDemands::new(topology.partitions),
             topology: ArcSwap::from_pointee(topology),
             leader_hints,

@@ -105,7 +105,7 @@ async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Re
     let partitions = groups.topology().partitions;
     let clock = groups.clocks.open(GroupId::inbox_group(id));
     let (group, messages, maintenance) =
-        start(id, groups.me(), partitions, clock, store, groups.mesh(), groups.config()).await?;
+        start(id, groups.me(), partitions, clock, store, groups.mesh(), groups.config(), groups.losses.clone()).await?;
     let (proposer, steps) = InboxProposer::new(Arc::clone(&group.handle));
     let hosted = Arc::new(HostedInboxes {
         group,

@@ -11,7 +11,9 @@ use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rollcall_contracts::{CapacityWait, FetchedPage, InboxError, InboxLog, PeerCall, PendingOutcome, mutants::Mutant};
+use rollcall_contracts::{
+    CapacityWait, FetchedPage, InboxError, InboxLog, LossLedger, PeerCall, PendingOutcome, mutants::Mutant,
+};
 use rollcall_inbox::{
     ChangedAttachments, EnqueueResult, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, Operation,
     Outcome, Query, SpoolId,
@@ -171,6 +173,10 @@ impl InboxLog for InboxClient {
         };
         let outcomes: Vec<_> = lanes.iter().filter(|lane| !lane.is_empty()).map(behind_the_rest).collect();
         join_all(outcomes).await;
+    }
+
+    fn losses(&self) -> Arc<LossLedger> {
+        Arc::clone(&self.groups.losses)
     }
 
     fn inspect_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {

@@ -66,13 +66,12 @@ async fn lead(
     if hosted.replica().watch().wait_for(|position| position.term >= term).await.is_err() {
         return;
     }
-    let last_counts = hosted.replica().read().state.state.counts();
     let entries = entries::run(hosted, term, || current_limits(groups, hosted), queue);
     join4(
         entries,
         relay::run(groups, group, hosted),
         run_maintenance(groups, hosted),
-        MetricsReporter { hosted, last_counts, warned_at: None }.run(),
+        MetricsReporter { hosted, warned_at: None }.run(),
     )
     .await;
 }
@@ -147,7 +146,6 @@ fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxM
 /// Reports the group's metrics. Only the leader reports them, so that a sum over all nodes counts each group once.
 struct MetricsReporter<'a> {
     hosted: &'a HostedInboxes,
-    last_counts: InboxStats,
     warned_at: Option<Instant>,
 }
 
@@ -156,15 +154,15 @@ impl MetricsReporter<'_> {
         let mut positions = self.hosted.replica().watch();
         positions.mark_changed();
         while positions.changed().await.is_ok() {
-            self.count_drops();
-            self.set_gauges(self.last_counts);
-            self.warn_if_half_full();
+            let counts = self.hosted.replica().read().state.state.counts();
+            self.set_gauges(counts);
+            self.warn_if_half_full(counts.bytes);
             sleep(MAINTENANCE_INTERVAL).await;
         }
     }
 
-    fn warn_if_half_full(&mut self) {
-        let (bytes, limit) = (self.last_counts.bytes, self.hosted.replica().read().state.state.limits().group_bytes);
+    fn warn_if_half_full(&mut self, bytes: u64) {
+        let limit = self.hosted.replica().read().state.state.limits().group_bytes;
         if bytes > limit / 2 && self.warned_at.is_none_or(|at| at.elapsed() >= HALF_FULL_WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             tracing::warn!(
@@ -177,15 +175,6 @@ impl MetricsReporter<'_> {
         }
     }
 
-    fn count_drops(&mut self) {
-        let now = self.hosted.replica().read().state.state.counts();
-        let before = std::mem::replace(&mut self.last_counts, now);
-        metrics::counter!("rollcall_messages_dropped_total", "reason" => "queue_full")
-            .increment(now.dropped_full.saturating_sub(before.dropped_full));
-        metrics::counter!("rollcall_messages_dropped_total", "reason" => "expired")
-            .increment(now.dropped_expired.saturating_sub(before.dropped_expired));
-    }
-
     fn set_gauges(&self, counts: InboxStats) {
         let label = self.hosted.handle().id().to_string();
         metrics::gauge!(INBOX_SESSIONS, "group" => label.clone()).set(counts.sessions as f64);
@@ -196,7 +185,6 @@ impl MetricsReporter<'_> {
 
 impl Drop for MetricsReporter<'_> {
     fn drop(&mut self) {
-        self.count_drops();
         self.set_gauges(InboxStats::default());
     }
 }

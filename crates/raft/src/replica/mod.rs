@@ -19,6 +19,7 @@ use crate::{
 };
 use openraft::entry::RaftEntry as _;
 use parking_lot::{Mutex, RwLock};
+use rollcall_contracts::mutants::Mutant;
 use rollcall_storage::{Entry, EntryPayload, LogId, StoredMembership};
 use rollcall_types::{ClusterTime, LogIndex, RealTime};
 use std::{
@@ -45,6 +46,9 @@ pub trait ReplicatedState: Sized + Send + Sync + 'static {
     fn real_time(&self) -> &RealTime;
     /// Applies the command at the given log index. Never fails: a rejection is an outcome.
     fn apply(&mut self, index: LogIndex, command: Self::Command) -> Self::Outcome;
+    /// Follows [`Self::apply`] only on the leader that responds to the command, so never on a follower or in a replay.
+    fn report_effects(&mut self) {}
+
     /// Copies the state and returns a closure that encodes the copy while further entries are applied. Implement it if
     /// copying is much faster than [`Self::encode`].
     fn encode_later(&self) -> Option<DeferredEncoding> {
@@ -218,6 +222,9 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
                 let command = S::decode_command(bytes.as_ref()).map_err(io::Error::other)?;
                 let mut applied = self.applied.write();
                 let outcome = applied.state.apply(LogIndex(log_id.index), command);
+                if is_awaited || Mutant::LossesReportedByEveryReplica.is_on() {
+                    applied.state.report_effects();
+                }
                 applied.last = Some(log_id);
                 let time = applied.state.time();
                 self.real_time_ahead_ms.store(applied.state.real_time().offset_ms(), Ordering::Relaxed);

@@ -20,6 +20,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use rollcall_contracts::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
+use rollcall_inbox::Fill;
 use rollcall_retained::{
     ORIGINS_FORMAT, RetainedCursor, RetainedListing, RetainedOperation, RetainedOutcome, TopicSelection,
     VERSIONS_FORMAT,
@@ -150,6 +151,19 @@ impl RetainedClient {
             true => (0..self.groups.topology().partitions).map(PartitionId).collect(),
             false => vec![self.partition_of(filter)],
         }
+    }
+
+    /// Returns the number and the bytes of the retained messages in each partition that this node leads.
+    #[must_use]
+    pub fn fill_of_led_partitions(&self) -> Vec<(PartitionId, [Fill; 2])> {
+        let (partitions, limits) = (self.groups.hosted_partitions(), self.groups.config().retained);
+        let led = partitions.iter().filter(|(_, hosted)| hosted.group.handle.is_leader());
+        led.map(|(partition, hosted)| {
+            let retained = &hosted.group.replica.read().state.retained;
+            let messages = Fill { used: retained.len() as u64, limit: limits.messages };
+            (*partition, [messages, Fill { used: retained.bytes(), limit: limits.bytes }])
+        })
+        .collect()
     }
 
     /// Checks the size of a change, and then adds its origin, which does not count towards the limit.

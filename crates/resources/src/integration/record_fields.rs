@@ -32,6 +32,12 @@ impl<'a> RecordFields<'a> {
         self
     }
 
+    /// Returns true if a rule has read NULL from JSON that is too large to parse.
+    #[must_use]
+    pub fn has_read_oversized_json(&self) -> bool {
+        self.input.was_read_as_json() && self.message.is_oversized_json()
+    }
+
     pub(super) fn payload(&self) -> &'a [u8] {
         &self.record.message.payload
     }

@@ -72,6 +72,12 @@ impl<'a> Input<'a> {
         self.json.get_or_init(|| (payload.len() <= JSON_BYTES_MAX).then(|| Value::parse_basic_json(payload)).into())
     }
 
+    /// Returns true if a basic statement has tried to read the payload as JSON.
+    #[must_use]
+    pub fn was_read_as_json(&self) -> bool {
+        self.json.get().is_some()
+    }
+
     /// Like [`Self::json`], but numbers are exact, and a payload that is too large is an error.
     pub(crate) fn checked_json(&self) -> Evaluated<&Value> {
         if self.record.message.payload.len() > JSON_BYTES_MAX {

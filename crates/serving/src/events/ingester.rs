@@ -8,7 +8,9 @@ use crate::events::{
     ingest_batch::{BATCH_ENTRIES_MAX, IngestBatch},
 };
 use rollcall_broker::{Broker, Events};
-use rollcall_contracts::{EventKind, EventsGap, FeedEvent, InboxLog as _, MissingEvents};
+use rollcall_contracts::{
+    EventKind, EventsGap, FeedEvent, InboxLog as _, Loss, LossReason, LossSubject, MissingEvents,
+};
 use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, InboxState, Ingest, IngestSource, Outcome, Publish, Query};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedRead, Replication, is_filterable, read_feed, read_feed_for_inboxes, until_filterable};
@@ -202,6 +204,8 @@ impl FeedIngester {
                 take.messages.push(gap);
             }
             metrics::counter!(FEED_GAPS).increment(1);
+            let has_sessions = self.inspect(|state, _| state.counts().sessions > 0)?;
+            self.broker.losses.record(Loss::new(LossReason::FeedGap, LossSubject::Unknown), has_sessions.into());
             tracing::warn!(%partition, group = self.group.0, "wills and events expired before they were ingested into the inbox group");
         } else {
             self.fill(take, partition, entries).await?;

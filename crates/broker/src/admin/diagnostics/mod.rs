@@ -22,14 +22,15 @@ use crate::{
     retained::Retained,
     session_limits::SessionLimits,
     sessions::Sessions,
+    subscriptions::Subscriptions,
 };
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
-    ClientActivity, ClusterPolicyImpact, ClusterTopicCounts, ConnectionRecord, ConnectionTraffic, ControlError,
-    DelayedSubscriber, Diagnostics, LiveEvent, LiveStreamError, NodeSearchResult, PacketFilter, QueuedMessages,
-    TopicCounts, TracedPacket,
+    ClientActivity, ClientLoss, ClusterPolicyImpact, ClusterTopicCounts, ConnectionRecord, ConnectionTraffic,
+    ControlError, DelayedSubscriber, Diagnostics, LiveEvent, LiveStreamError, NodeSearchResult, PacketFilter,
+    QueuedMessages, TopicCounts, TracedPacket,
 };
 use rollcall_inbox::{FoundSubscription, PersistentSession, SessionSearch, SubscriptionSearch};
 use rollcall_routing::check_topic_filter;
@@ -51,6 +52,7 @@ pub struct ClientDiagnostics {
     closed: Arc<ClosedConnections>,
     packet_traces: Arc<PacketTraces>,
     inboxes: Arc<Inboxes>,
+    subscriptions: Arc<Subscriptions>,
     live_subscriptions: LiveSubscriptions,
     pub(super) policy_preview: PolicyPreview,
     pub(super) search: ClusterSearch,
@@ -71,6 +73,7 @@ impl ClientDiagnostics {
             closed: resources.closed_connections.clone(),
             packet_traces: resources.packet_traces.clone(),
             inboxes: inboxes.clone(),
+            subscriptions: resources.subscriptions.clone(),
             live_subscriptions: LiveSubscriptions::new(resources, retained),
             policy_preview: PolicyPreview::new(resources, inboxes, sessions),
             search: ClusterSearch::new(resources, inboxes, sessions),
@@ -114,6 +117,23 @@ impl ClientDiagnostics {
         self.registry.connection_of(client_id).map(|open| open.describe()).into_iter().chain(closed).collect()
     }
 
+    pub(super) fn local_losses(&self, client_id: &ClientId) -> Vec<ClientLoss> {
+        self.metrics.losses.of_client(client_id)
+    }
+
+    /// Counts the suspended subscriptions of this node's sessions, and of the offline sessions in the groups that it
+    /// leads. Also returns one of their clients.
+    #[must_use]
+    pub fn suspensions(&self) -> Option<(u64, ClientId)> {
+        let mut found = Vec::from_iter(self.subscriptions.suspensions());
+        if let Some(log) = self.inboxes.bootstrapped_log() {
+            for group in log.groups() {
+                log.inspect_if_leader(group, &mut |state, _| found.extend(state.offline_suspensions()));
+            }
+        }
+        found.into_iter().reduce(|(sum, client_id), (count, _)| (sum + count, client_id))
+    }
+
     pub(super) fn local_traffic(&self, client_id: &ClientId) -> Option<ConnectionTraffic> {
         let open = self.registry.connection_of(client_id)?;
         Some(ConnectionTraffic { received: open.received.counts(), sent: open.sent.counts() })
@@ -141,8 +161,18 @@ impl Diagnostics for ClientDiagnostics {
             queue_messages_max: u32::try_from(shown(limits.map(|limits| limits.messages))).unwrap_or(u32::MAX),
             queue_bytes_max: shown(limits.map(|limits| limits.bytes)) as u64,
             traffic: None,
+            losses: self.local_losses(client_id),
         };
-        for (node, reply) in self.peer_client.request_all(&PeerRequest::ListConnections(client_id.clone())).await {
+        let requests = (PeerRequest::ListConnections(client_id.clone()), PeerRequest::ListLosses(client_id.clone()));
+        let (connections, losses) =
+            tokio::join!(self.peer_client.request_all(&requests.0), self.peer_client.request_all(&requests.1));
+        for (_, reply) in losses {
+            // An older release has no ledger, and rejects the request.
+            if let Some(PeerReply::Losses(losses)) = reply {
+                activity.losses.extend(losses);
+            }
+        }
+        for (node, reply) in connections {
             match reply {
                 Some(PeerReply::Connections(records)) => {
                     activity.connections.extend(records.into_iter().map(|record| (Some(node), record)));

@@ -12,7 +12,7 @@ use crate::{
     session_events::SessionEvents,
 };
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
-use rollcall_contracts::{LeaseGate, PeerPublisher, UnservedGroup};
+use rollcall_contracts::{LeaseGate, Loss, LossReason, LossSubject, PeerPublisher, UnservedGroup};
 use rollcall_inbox::{InboxMaintenance, InboxReadRequest, Outcome, Overflow, Reader};
 use rollcall_types::LogIndex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -130,7 +130,7 @@ impl GroupMaintainer {
         let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
         let (expired, orphans): (Vec<_>, Vec<_>) =
             page.items.into_iter().partition(|item| item.expires_in_ms == Some(0));
-        self.metrics.record_expired(expired.len());
+        self.metrics.record_loss(Loss::new(LossReason::Expired, LossSubject::Unknown), expired.len());
         join_all(orphans.into_iter().map(|item| async move {
             if let (Some(message), Some(group)) = (item.message, item.shared) {
                 let unserved = UnservedGroup { group, tried: BTreeSet::new(), client_hash: 0 };

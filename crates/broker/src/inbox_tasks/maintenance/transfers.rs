@@ -5,10 +5,9 @@
 
 use crate::{
     client_session::inbox_link::GroupLink, inbox_tasks::maintenance::GroupMaintainer, inboxes::with_remaining_expiry,
-    metrics::DropReason,
 };
 use futures_util::future::join_all;
-use rollcall_contracts::UnservedGroup;
+use rollcall_contracts::{Loss, LossReason, LossSubject, UnservedGroup};
 use rollcall_inbox::{
     InboxMaintenance, InboxQueryResponse, InboxReadRequest, MemberCapacity, Query, Reader, SharedBacklog, Transfer,
 };
@@ -99,9 +98,9 @@ impl GroupMaintainer {
         let (mut below, mut dropped) = (None, Vec::new());
         for item in page.items {
             if item.expires_in_ms == Some(0) {
-                dropped.push(DropReason::Expired);
+                dropped.push(LossReason::Expired);
             } else if homes.is_empty() {
-                dropped.push(DropReason::NoMember);
+                dropped.push(LossReason::ShareEnded);
             } else if let Some(message) = item.message
                 && !self
                     .shared
@@ -112,9 +111,12 @@ impl GroupMaintainer {
             }
             below = Some(item.number + 1);
         }
+        let mut member = None;
+        link.log.inspect_if_leader(link.id, &mut |state, _| member = state.parked_by(filter));
+        let subject = member.map_or_else(|| LossSubject::SharedSubscription(filter.clone()), LossSubject::Client);
         self.lease.may_serve(incarnation).then_some(())?;
         link.log.propose_maintenance(link.id, InboxMaintenance::Unpark(filter.clone(), below?)).await.ok()?;
-        dropped.into_iter().for_each(|reason| self.metrics.record_dropped(reason));
+        dropped.into_iter().for_each(|reason| self.metrics.record_loss(Loss::new(reason, subject.clone()), 1));
         Some(())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use crate::world::{World, requested};
 use async_trait::async_trait;
 use rollcall_broker::{BrokerConfig, Extensions, HeldClaim, SubscribeProgress};
-use rollcall_contracts::{CapacityWait, FanOut, FetchedPage, InboxError, InboxLog, PendingOutcome};
+use rollcall_contracts::{CapacityWait, FanOut, FetchedPage, InboxError, InboxLog, LossLedger, PendingOutcome};
 use rollcall_inbox::{
     Batch, ChangedAttachments, Command, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, InboxStats,
     Item, LogPosition, Operation, Outcome, Page, Query, Recipients, Step, StepOutcome,
@@ -27,6 +27,7 @@ pub(crate) struct FakeInboxes {
     applied: watch::Sender<LogIndex>,
     pub(crate) held: watch::Sender<bool>,
     lacks_format_8: bool,
+    losses: Arc<LossLedger>,
 }
 
 #[derive(Default)]
@@ -56,6 +57,9 @@ impl FakeInboxes {
         let (index, command) = (LogIndex(log.entries.len() as u64 + 1), Command { now: NOW, steps: vec![step] });
         let outcome = log.state.apply(index, &command).remove(0);
         log.entries.push(command);
+        for (loss, count) in log.state.take_losses() {
+            self.losses.record(loss, count);
+        }
         self.applied.send_replace(index);
         match outcome {
             StepOutcome::Batch(mut outcomes) => outcomes.remove(0),
@@ -142,6 +146,10 @@ impl InboxLog for FakeInboxes {
             return Ok((LogIndex(0), InboxQueryResponse::Pressure(1000)));
         }
         Ok((*self.applied.borrow(), self.log.lock().unwrap().state.execute_query(&query, NOW)))
+    }
+
+    fn losses(&self) -> Arc<LossLedger> {
+        self.losses.clone()
     }
 
     fn inspect_if_leader(&self, _: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {

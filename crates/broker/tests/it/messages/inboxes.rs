@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 
 use rollcall_broker::{Extensions, HeldClaim, SubscribeProgress};
-use rollcall_contracts::{FanOut, InboxLog};
+use rollcall_contracts::{FanOut, InboxLog, LossReason};
 use rollcall_inbox::{InboxLimits, InboxMaintenance, Recipients};
 use rollcall_session::{PublishOutcome, Receipt, RequestedSubscription, RetainHandling};
 use rollcall_types::{DisconnectReason, Epoch, InboxGroup, QoS};
@@ -180,6 +180,7 @@ async fn in_a_full_group_a_new_session_ends_with_its_connection_and_one_from_bef
         node.log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetLimits(no_room)).await.unwrap();
         node.connect().await.release(DisconnectReason::Normal);
         assert_eq!(node.world.broker.sessions.offline_count(), usize::from(kept));
+        assert_eq!(node.world.broker.losses.total(LossReason::SessionNotStored).is_none(), kept);
         assert_eq!(node.connect().await.session_present(), kept);
     }
 }

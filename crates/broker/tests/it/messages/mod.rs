@@ -10,6 +10,7 @@ pub(crate) mod filtering;
 pub(crate) mod folding;
 pub(crate) mod inbox_group;
 pub(crate) mod inboxes;
+pub(crate) mod losses;
 pub(crate) mod point_to_point;
 pub(crate) mod queued_qos_0;
 pub(crate) mod republished;

@@ -49,4 +49,6 @@ async fn a_shared_backlog_is_kept_while_the_only_member_is_suspended() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert_eq!(log.counts().messages, backlog, "after {ended} has ended");
     }
+    let losses = world.broker.losses.of_client(&ClientId::new("first").unwrap());
+    assert!(losses.iter().any(|loss| loss.reason == "share_ended"), "{losses:?}");
 }

@@ -52,7 +52,7 @@ impl Links {
         let config = GroupsConfig { entries_per_snapshot: 20, ..GroupsConfig::default() };
         let mesh: Arc<dyn PeerLinks> = self.clone();
         let (group, messages, upkeep) =
-            start(InboxGroup(0), NodeId(me), 1, Arc::default(), &store, &mesh, &config).await.unwrap();
+            start(InboxGroup(0), NodeId(me), 1, Arc::default(), &store, &mesh, &config, Arc::default()).await.unwrap();
         let node = Arc::new(Node { group, messages, store, upkeep: JoinSet::from_iter([upkeep]).into() });
         self.nodes.lock().insert(NodeId(me), Arc::clone(&node));
         node

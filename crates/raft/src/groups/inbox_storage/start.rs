@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use futures_util::future::BoxFuture;
-use rollcall_contracts::PeerLinks;
+use rollcall_contracts::{LossLedger, PeerLinks};
 use rollcall_types::{GroupId, InboxGroup, NodeId};
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ const CACHE_BYTES: usize = 64 << 20;
 
 /// Starts the replica. Returns the Raft group, its message store, and a maintenance task that the caller must run until
 /// the replica is closed.
+#[allow(clippy::too_many_arguments)]
 pub(crate) async fn start(
     group: InboxGroup,
     me: NodeId,
@@ -27,11 +28,13 @@ pub(crate) async fn start(
     store: &dyn StartRaft,
     mesh: &Arc<dyn PeerLinks>,
     config: &GroupsConfig,
+    losses: Arc<LossLedger>,
 ) -> Result<(Group<Inboxes>, Arc<MessageStore>, BoxFuture<'static, ()>), GroupError> {
     let id = GroupId::inbox_group(group);
     let archive = store.archive(id).map_err(|reason| GroupError::Storage { group: id, reason })?;
     let mut inboxes = Inboxes::default();
     inboxes.spool_files = store.spools_of(id);
+    inboxes.losses = Some(losses);
     *inboxes.cache.lock() = Cache::new(CACHE_BYTES / InboxGroup::all(partitions).count().max(1));
     let group = Group::start(id, me, inboxes, clock, store, mesh, config).await?;
     let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));

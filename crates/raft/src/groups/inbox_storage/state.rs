@@ -7,6 +7,7 @@ use crate::{
     replica::{DeferredEncoding, ReplicatedState},
 };
 use parking_lot::Mutex;
+use rollcall_contracts::{LossLedger, mutants::Mutant};
 use rollcall_inbox::{Command, InboxState, Snapshot, StepOutcome};
 use rollcall_storage::SpoolFiles;
 use rollcall_types::{ClusterTime, LogIndex, RealTime};
@@ -23,6 +24,7 @@ pub struct Inboxes {
     pub(super) cache: Arc<Mutex<Cache>>,
     /// The files of the spools, which are local to this replica too.
     pub(super) spool_files: Option<Arc<SpoolFiles>>,
+    pub(super) losses: Option<Arc<LossLedger>>,
     /// The mapping from cluster time to wall-clock time. It is never updated, because an inbox group reports no
     /// wall-clock times to users.
     real_time: RealTime,
@@ -40,7 +42,7 @@ impl Inboxes {
         // The hash seed is random, so that clients cannot choose topic filters whose hashes collide. The seed does not
         // affect the result of any command.
         let state = InboxState::from_snapshot(snapshot, RandomState::new().hash_one(0));
-        Inboxes { state, cache: Arc::default(), spool_files: None, real_time: RealTime::default() }
+        Inboxes { state, cache: Arc::default(), spool_files: None, losses: None, real_time: RealTime::default() }
     }
 
     /// Returns the size of the messages in a log entry that are still needed, or `None` if there are none.
@@ -86,6 +88,13 @@ impl ReplicatedState for Inboxes {
             cache.insert(index, Arc::new(Excerpt::from_command(&command, &needed)));
         }
         outcomes
+    }
+
+    fn report_effects(&mut self) {
+        let Some(ledger) = &self.losses else { return };
+        for (loss, count) in self.state.take_losses() {
+            ledger.record(loss, count - u64::from(Mutant::DropNotReported.is_on()));
+        }
     }
 
     fn encode_later(&self) -> Option<DeferredEncoding> {

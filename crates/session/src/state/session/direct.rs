@@ -70,6 +70,12 @@ impl Session {
         Some(Outgoing::Publish(OutgoingPublish::new(delivery.clone(), assigned, false, now)))
     }
 
+    /// Returns true if a direct message is in flight under this identifier.
+    #[must_use]
+    pub fn is_direct(&self, packet_id: NonZeroU16) -> bool {
+        self.connection.as_deref().is_some_and(|link| link.is_direct(packet_id))
+    }
+
     /// Returns what has happened to direct messages since the last call.
     pub fn take_direct_results(&mut self) -> Vec<(MessageId, DirectResult)> {
         let direct = self.connection.as_deref_mut().and_then(|link| link.direct.as_deref_mut());

@@ -83,6 +83,7 @@ fn rules_enhance_messages_and_subscribe_clients() {
     enhancement::the_lowest_priority_number_wins_and_user_properties_accumulate(&cluster);
     auto_subscription::permitted_subscriptions_exist_on_every_node_before_connack(&cluster);
     auto_subscription::retained_messages_that_pass_the_condition_follow_connack(&cluster);
+    auto_subscription::a_denied_subscription_starts_with_its_retained_message_once_it_is_allowed(&cluster);
     auto_subscription::a_resumed_session_keeps_its_own_options(&cluster);
     auto_subscription::an_operator_subscribes_an_offline_session_within_its_permissions(&cluster);
 }
