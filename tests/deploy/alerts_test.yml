@@ -101,8 +101,12 @@ tests:
       - { series: 'rollcall_messages_dropped_total{cluster="c",node="n1",reason="peer_queue_full"}', values: "0+5x60" }
       - { series: 'rollcall_connects_total{cluster="c",node="n1",result="accepted"}', values: "0+50x60" }
       - { series: 'rollcall_connects_total{cluster="c",node="n1",result="bad_credentials"}', values: "0+50x60" }
+      - { series: 'rollcall_alarms{cluster="c",node="n1",name="messages_lost"}', values: "0x10 1 0x50" }
       - { series: 'rollcall_tls_reloads_total{cluster="c",node="n1",result="refused"}', values: "_x10 1x60" }
     alert_rule_test:
+      - eval_time: 7m
+        alertname: RollcallMessagesLost
+        exp_alerts: [{ exp_labels: { severity: warning, cluster: c, node: n1 } }]
       - eval_time: 7m
         alertname: RollcallStorageFailing
         exp_alerts: [{ exp_labels: { severity: critical, cluster: c, node: n1 } }]

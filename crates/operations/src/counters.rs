@@ -29,6 +29,7 @@ pub(crate) enum Metric {
     ShedLogins,
     UnavailableLogins,
     QueueFullDrops,
+    RetainedLimitDrops,
     OtherDrops,
     /// Labelled with the name of the limit.
     LimitHits,
@@ -45,6 +46,7 @@ impl Metric {
             "rollcall_messages_received_total" => Some(Metric::Received),
             "rollcall_messages_sent_total" => Some(Metric::Sent),
             "rollcall_messages_dropped_total" if has("reason", "queue_full") => Some(Metric::QueueFullDrops),
+            "rollcall_messages_dropped_total" if has("reason", "retained_limit") => Some(Metric::RetainedLimitDrops),
             // A filtered message is one that its subscriber may not read, so nothing was lost.
             "rollcall_messages_dropped_total" if !has("reason", "filtered") => Some(Metric::OtherDrops),
             "rollcall_connects_total" if has("result", "accepted") => Some(Metric::AcceptedConnects),

@@ -126,6 +126,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} drops {{ $value | humanize }} messages per second: {{ $labels.reason }}"
           description: Subscribers are missing published messages. The reason label gives the cause.
+      - alert: RollcallMessagesLost
+        expr: max by (cluster, node) (max_over_time(rollcall_alarms{name="messages_lost"}[5m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} has lost acknowledged messages, or has suspended subscriptions"
+          description: Run `rollcall alarms --history` for the reason and an affected client or sink.
       - alert: RollcallConnectsRefused
         expr: |
           sum by (cluster) (rate(rollcall_connects_total{result!="accepted"}[5m]))

@@ -1,6 +1,9 @@
 //! Derives what is wrong with a client from its denials, connections and session.
 
-use super::connections::{flapping, not_acknowledging};
+use super::{
+    connections::{flapping, not_acknowledging},
+    losses::lost_messages,
+};
 use rollcall_api_model::Finding;
 use rollcall_contracts::{
     ClientActivity, ConnectionRecord, KnownClient, PersistentSession, RefusalRecord, RefusedAction, SubscriptionState,
@@ -32,6 +35,7 @@ pub(crate) fn diagnose<'a>(
     }
     add_unsupported_filter(&mut found, subscriptions);
     add_suspensions(&mut found, subscriptions);
+    found.extend(lost_messages(&activity.losses));
     found
 }
 
@@ -49,7 +53,11 @@ fn findings<'a>(
         .map(event);
     let undelivered = connections()
         .take(INSPECTED_CONNECTIONS_MAX)
-        .flat_map(|connection| &connection.undelivered)
+        .enumerate()
+        // A later connection may have other subscriptions.
+        .flat_map(|(age, connection)| {
+            connection.undelivered.iter().filter(move |one| age == 0 || one.cause != "not_subscribed")
+        })
         .map(|messages| event((&messages.cause, &messages.why, messages.at_ms)));
     let mut events: Vec<Finding> = denied.chain(undelivered).chain(takeovers(connections(), now_ms)).collect();
     events.extend(flapping(activity, now_ms));

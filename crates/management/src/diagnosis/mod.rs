@@ -3,4 +3,5 @@
 mod connections;
 pub(crate) mod delivery;
 pub(crate) mod findings;
+mod losses;
 pub(crate) mod recipient;

@@ -6,7 +6,13 @@ use rollcall_contracts::{Alarm, AlarmKind};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-const WATCHED: [Metric; 4] = [Metric::ShedLogins, Metric::UnavailableLogins, Metric::QueueFullDrops, Metric::LimitHits];
+const WATCHED: [Metric; 5] = [
+    Metric::RetainedLimitDrops,
+    Metric::ShedLogins,
+    Metric::UnavailableLogins,
+    Metric::QueueFullDrops,
+    Metric::LimitHits,
+];
 /// These limits shape normal traffic and reject nothing.
 const HARMLESS_LIMITS: [&str; 2] = ["client_inflight", "keep_alive_max_s"];
 /// A limit raises its alarm once it has been hit for this long.
@@ -24,9 +30,22 @@ struct Streak {
 }
 
 #[derive(Default)]
-struct Series {
+pub(super) struct Series {
     last: u64,
     streak: Option<Streak>,
+}
+
+impl Series {
+    /// Takes the counter's current value, and returns its increase since the last quiet period.
+    pub(super) fn observe(&mut self, value: u64, now: Instant) -> Option<u64> {
+        self.streak.take_if(|streak| now > streak.last_increase + QUIET_PERIOD);
+        if value > self.last {
+            let streak = self.streak.get_or_insert(Streak { began: now, last_increase: now, count: 0 });
+            (streak.last_increase, streak.count) = (now, streak.count + value - self.last);
+        }
+        self.last = value;
+        self.streak.as_ref().map(|streak| streak.count)
+    }
 }
 
 #[derive(Default)]
@@ -39,14 +58,7 @@ impl CounterWatch {
     /// Returns the alarms that hold now.
     pub(super) fn sample(&mut self, samples: &[Sample], now: Instant) -> Vec<Alarm> {
         for sample in samples.iter().filter(|sample| WATCHED.contains(&sample.metric)) {
-            let Series { last, streak } = self.series.entry((sample.metric, sample.label.clone())).or_default();
-            let value = sample.value;
-            streak.take_if(|streak| now > streak.last_increase + QUIET_PERIOD);
-            if value > *last {
-                let streak = streak.get_or_insert(Streak { began: now, last_increase: now, count: 0 });
-                (streak.last_increase, streak.count) = (now, streak.count + value - *last);
-            }
-            *last = value;
+            self.series.entry((sample.metric, sample.label.clone())).or_default().observe(sample.value, now);
         }
         self.series
             .iter()
@@ -78,6 +90,12 @@ fn alarm(metric: Metric, label: &str, Streak { began, last_increase, count }: &S
             "full session queues have dropped {count} messages; see `$events/session_queue_full`, the log, or for persistent sessions `rollcall sessions list`"
         );
         return Some(Alarm::new(AlarmKind::QueueDropping, message));
+    }
+    if metric == Metric::RetainedLimitDrops {
+        let message = format!(
+            "{count} messages were not retained: they exceed limits.retained_messages, limits.retained_bytes or 2 MiB"
+        );
+        return Some(Alarm::new(AlarmKind::RetainedFilling, message));
     }
     let duration = *last_increase - *began;
     if metric == Metric::UnavailableLogins {

@@ -7,7 +7,9 @@ mod board;
 mod counters;
 mod files;
 mod history;
+mod losses;
 mod queues;
+mod retained;
 
 use crate::{
     archive::{MonitoringArchive, Stream, Writer},
@@ -21,6 +23,7 @@ use bytes::Bytes;
 use counters::CounterWatch;
 use files::FileChecks;
 use history::AlarmRecorder;
+use losses::LossWatch;
 use parking_lot::Mutex;
 use rollcall_config::Config;
 use rollcall_contracts::{ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, LeaseGate as _};
@@ -150,8 +153,11 @@ impl AlarmMonitor {
     }
 
     async fn watch_queues(&self) {
+        let (mut losses, Member { broker, replication, .. }) = (LossWatch::default(), &*self.member);
         loop {
-            let alarms = queues::check(&**self.member.replication.inboxes());
+            let mut alarms = queues::check(&**replication.inboxes());
+            alarms.extend(losses.sample(&broker.losses, broker.diagnostics.suspensions(), Instant::now()));
+            alarms.extend(retained::alarms(&replication.retained().fill_of_led_partitions()));
             self.sampled.lock().queues = alarms;
             sleep(SLOW_CHECK_INTERVAL).await;
         }

@@ -32,7 +32,7 @@ impl Reading {
                 Metric::QueuedMessages => &mut reading.queued_messages,
                 Metric::Received => &mut reading.received,
                 Metric::Sent => &mut reading.sent,
-                Metric::QueueFullDrops | Metric::OtherDrops => &mut reading.dropped,
+                Metric::QueueFullDrops | Metric::RetainedLimitDrops | Metric::OtherDrops => &mut reading.dropped,
                 Metric::AcceptedConnects => &mut reading.connects,
                 Metric::RejectedConnects => &mut reading.refused,
                 Metric::Queries => &mut reading.queries,

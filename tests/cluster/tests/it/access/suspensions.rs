@@ -86,6 +86,11 @@ fn denied_subscriptions_deliver_nothing_and_resume_when_the_policy_is_undone() {
         assert!(finding["message"].as_str().unwrap().contains("policy \"slip\" denies"), "{finding}");
     }
 
+    deadline::until("the suspensions raise an alarm", WITHIN, || {
+        let alarms = call(&cluster, (0, ADMIN), "GET", "alarms", &Value::Null).text();
+        if alarms.contains("messages_lost") && alarms.contains("subscription_suspended") { Ok(()) } else { Err(alarms) }
+    });
+
     await_dry_run(&cluster, &["place", "slip", "9"], "subscriptions resumed: 4");
     policies(&cluster, &["place", "slip", "9"]);
     DEVICES.iter().for_each(|(id, _)| await_suspended(&cluster, id, &[]));
