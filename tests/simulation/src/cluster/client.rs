@@ -224,7 +224,7 @@ impl Client {
         self.publish_message(message(topic, payload, qos, true))
     }
 
-    fn publish_message(&self, message: Message) -> Ack {
+    pub fn publish_message(&self, message: Message) -> Ack {
         let (qos, message) = (message.qos, Arc::new(message));
         let packet = |packet_id| {
             Packet::Publish(Publish { message, packet_id, dup: false, topic_alias: None, has_subscription_id: false })

@@ -51,12 +51,13 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
         Arc::new(Forwarder::new(boot.me, boot.links.clone(), broker.shared_strategy, Vec::new(), inbox_routes));
     replication.follow_inbox_routes(forwarder.routes());
     replication.filter_feeds(forwarder.clone(), gate.clone());
+    let surroundings = Arc::new(Surroundings(boot.seat.policy.clone()));
     let broker = Broker::new(
         BrokerConfig { node_name: identity.name.0, ..broker },
         Dependencies {
             store: replication.presence().clone(),
             lease: gate.clone(),
-            admission: Arc::new(Surroundings),
+            admission: surroundings.clone(),
             peers: forwarder.clone(),
             sessions: Arc::new(MemorySessions::default()),
             connections,
@@ -72,7 +73,7 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
             ..Extensions::default()
         },
     );
-    let member = Member::new(config, replication.clone(), broker, gate, progress, Arc::new(Surroundings));
+    let member = Member::new(config, replication.clone(), broker, gate, progress, surroundings);
     replication.follow_feeds(&[Arc::new(Witness(boot.me, boot.common.journal.clone())), member.feed_reader()]);
     boot.seat.member.get_or_init(|| member.clone());
     boot.seat.forwarder.get_or_init(|| forwarder.clone());

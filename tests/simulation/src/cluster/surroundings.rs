@@ -1,6 +1,8 @@
-//! Stands in for admission and quotas, which are not simulated: every client may do everything, without a limit.
+//! Stands in for admission and quotas, which are not simulated: there is no limit, and a script can deny one topic.
 
+use crate::world::node::Policy;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use rollcall_contracts::{
     Account, Admission, AuthError, CapacityUsage, ClientIdRules, ConnectPermission, Explanation, PerCapacity, PerRate,
     PermissionRequest, PresentedCredentials, QuotaGranted, QuotaRefusal, QuotaShare, RateLimitedPacket, RateUsage,
@@ -8,7 +10,7 @@ use rollcall_contracts::{
 };
 use std::sync::Arc;
 
-pub(super) struct Surroundings;
+pub(super) struct Surroundings(pub(super) Arc<Mutex<Policy>>);
 
 #[async_trait]
 impl Admission for Surroundings {
@@ -27,8 +29,8 @@ impl Admission for Surroundings {
     fn may_connect(&self, _: &Account, _: Option<&str>, _: SourceAddress) -> ConnectPermission {
         ConnectPermission::Allowed
     }
-    fn is_action_allowed(&self, _: &Account, _: &PermissionRequest<'_>) -> bool {
-        true
+    fn is_action_allowed(&self, _: &Account, request: &PermissionRequest<'_>) -> bool {
+        self.0.lock().denied.as_deref() != Some(request.resource)
     }
     fn explain(&self, _: &Account, _: &PermissionRequest<'_>) -> Explanation {
         Explanation { allowed: true, decided_by: "default", rule: None }
@@ -37,7 +39,7 @@ impl Admission for Surroundings {
         true
     }
     fn access_version(&self) -> u64 {
-        1
+        1 + self.0.lock().version
     }
     fn charge(&self, _: u32) -> Result<(), QuotaRefusal> {
         Ok(())

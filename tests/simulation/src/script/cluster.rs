@@ -209,6 +209,25 @@ impl Cluster {
         self.until("the restarted node is ready", |cluster| cluster.is_ready(node));
     }
 
+    /// Restarts the node with a clock that is further ahead, and that runs at this rate in millionths.
+    #[track_caller]
+    pub fn restart_with_skew(&mut self, node: u64, ahead_ms: u64, rate_ppm: u64) {
+        self.kill(node);
+        let skewed = self.world.nodes.get_mut(&NodeId(node)).unwrap();
+        skewed.advance_clock(ahead_ms);
+        skewed.rate_ppm = rate_ppm;
+        self.restart(node);
+    }
+
+    /// Denies exactly this topic or filter on a node until it restarts, and rechecks its connections.
+    pub fn deny(&mut self, node: u64, topic: Option<&str>) {
+        {
+            let mut policy = self.node(node).seat().expect("the node is down").policy.lock();
+            (policy.version, policy.denied) = (policy.version + 1, topic.map(str::to_owned));
+        }
+        self.call(node, |member| async move { member.broker.access.recheck_all().await });
+    }
+
     /// Adds a member with an empty disk through node 1, and waits until it is ready. `node` must be the next free id.
     #[track_caller]
     pub fn join(&mut self, node: u64) {

@@ -4,6 +4,7 @@
 
 use crate::world::{chance::Chance, disk::Disk, journal::Journal, links::Links, log::MemoryStores, network::Network};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rollcall_broker::Connections;
 use rollcall_cluster::{BootstrapMember, ClusterBootstrap, DirectoryId, NodeAddresses};
 use rollcall_contracts::PeerHandler;
@@ -83,6 +84,14 @@ struct Process {
     seat: Arc<Seat>,
 }
 
+/// The only access policy of a simulated process.
+#[derive(Default)]
+pub(crate) struct Policy {
+    pub(crate) version: u64,
+    /// A topic or filter that no client may use.
+    pub(crate) denied: Option<String>,
+}
+
 /// Where a process puts what others look at.
 #[derive(Default)]
 pub(crate) struct Seat {
@@ -92,6 +101,7 @@ pub(crate) struct Seat {
     /// Where it runs more than the groups.
     pub(crate) member: OnceLock<Arc<Member>>,
     pub(crate) forwarder: OnceLock<Arc<Forwarder>>,
+    pub(crate) policy: Arc<Mutex<Policy>>,
     /// Clients can come in.
     pub(crate) serves: AtomicBool,
     /// Its program has come to its end.
@@ -152,6 +162,12 @@ impl Node {
     /// Its next process is willing to write every format.
     pub(crate) fn upgrade(&mut self) {
         self.common.config.format_version_max = u8::MAX;
+    }
+
+    /// Sets the clock of a node that is down ahead.
+    pub(crate) fn advance_clock(&mut self, ms: u64) {
+        assert!(self.is_down());
+        self.clock_ns += ms * PPM;
     }
 
     /// The process stands still from now on.

@@ -5,6 +5,7 @@ mod filtered_feeds;
 mod forwarding;
 mod inbox_patterns;
 mod lookups;
+mod losses;
 mod pattern_routes;
 mod takeovers;
 mod unmatched;
