@@ -54,6 +54,9 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
                 addresses.insert(transport, address);
                 imported.push(listener);
                 tls = tls.or(has_tls.then_some(settings));
+                if let Some(reason) = lost_ipv6(config, listener, transport, address) {
+                    report.differs(&listener.at, reason);
+                }
                 if transport.starts_with("ws") {
                     report.differs(&listener.at, "WebSocket clients must use the path /mqtt");
                 }
@@ -69,6 +72,20 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
         None => config.is_local_only && security.get("password_file").is_none(),
     };
     Listeners { addresses, imported, tls, security, anonymous }
+}
+
+/// Without an IP address, Mosquitto listens on both IP versions. The translation does not, because a node fails to
+/// start with `[::]` on a host without IPv6.
+fn lost_ipv6(config: &MosquittoConfig, listener: &Block, transport: &str, address: SocketAddr) -> Option<String> {
+    let (_, host) = first_word(listener.value.trim_ascii());
+    let port = address.port();
+    let advice = match host {
+        _ if listener.settings.value("socket_domain") == Some("ipv4") => return None,
+        "" => format!("to accept both, set listeners.{transport} = \"[::]:{port}\""),
+        _ if host == "localhost" || config.is_local_only => "clients must connect to 127.0.0.1, not ::1".to_owned(),
+        _ => return None,
+    };
+    Some(format!("Mosquitto accepts IPv6 clients here, but {address} accepts only IPv4; {advice}"))
 }
 
 /// Returns the first of the keys whose values differ. An unset option equals `false`.
@@ -100,4 +117,26 @@ fn check(listener: &Block) -> Result<SocketAddr, String> {
         _ => host.parse().map_err(|_| "replace the host name with an IP address")?,
     };
     Ok(SocketAddr::new(ip, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::mosquitto::{Input, plan};
+    use crate::testing::{MemoryFiles, findings};
+
+    #[test]
+    fn a_listener_that_loses_ipv6_is_reported() {
+        for (config, is_lost) in [
+            ("listener 1883", true),
+            ("port 1883", true),
+            ("listener 1883 localhost", true),
+            ("listener 1883 0.0.0.0", false),
+            ("listener 1883 ::", false),
+            ("listener 1883\nsocket_domain ipv4", false),
+        ] {
+            let input = Input { config: Some("m.conf".as_ref()), ..Input::default() };
+            let report = findings(&plan(&MemoryFiles(&[("m.conf", config)]), &input).unwrap());
+            assert_eq!(report.contains("IPv6"), is_lost, "{config}: {report}");
+        }
+    }
 }
