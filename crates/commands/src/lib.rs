@@ -7,6 +7,7 @@
 pub mod call;
 pub mod config_file;
 pub mod context;
+mod list_option;
 pub mod management;
 pub mod mqtt;
 mod mqtt_address;

@@ -13,6 +13,7 @@ use crate::{
     sections::integration::IntegrationConfig,
 };
 use rollcall_quota::Limits;
+use rollcall_text_files::split_list;
 use std::path::PathBuf;
 use toml::{Table, Value};
 
@@ -197,6 +198,7 @@ pub(crate) fn variable_name(path: &str) -> String {
 }
 
 fn parse_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
+    let is_toml = text.trim_start().starts_with('[');
     let as_toml = || {
         format!("value = {text}")
             .parse::<Table>()
@@ -222,17 +224,14 @@ fn parse_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
             "false" => Ok(Value::Boolean(false)),
             _ => Err(format!("{variable} must be true or false, not {text:?}")),
         },
-        ValueKind::ChoiceList(_) | ValueKind::TextList if !text.trim_start().starts_with('[') => Ok(Value::Array(
-            text.split(',')
-                .map(str::trim)
-                .filter(|item| !item.is_empty())
-                .map(|item| Value::String(item.into()))
-                .collect(),
-        )),
-        ValueKind::IntegerList(_) if !text.trim_start().starts_with('[') => text
-            .split(',')
-            .map(str::trim)
-            .filter(|item| !item.is_empty())
+        // A secret may have several lines, as long Base64 output does.
+        ValueKind::TextList if key.path == "cluster.accepted_secrets" && !is_toml => {
+            Ok(Value::Array(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Value::from).collect()))
+        }
+        ValueKind::ChoiceList(_) | ValueKind::TextList if !is_toml => {
+            Ok(Value::Array(split_list(text).map(Value::from).collect()))
+        }
+        ValueKind::IntegerList(_) if !is_toml => split_list(text)
             .map(|item| item.parse().map(Value::Integer))
             .collect::<Result<Vec<Value>, _>>()
             .map(Value::Array)

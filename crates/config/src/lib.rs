@@ -51,3 +51,4 @@ pub use sections::node::{NodeConfig, Profile};
 pub use sections::postgres::{PostgresAuthConfig, PostgresLayout};
 pub use sections::telemetry::{LogFormat, TelemetryConfig};
 pub use show::ConfigEntry;
+pub use validate::CLUSTER_SECRET_BYTES_MIN;

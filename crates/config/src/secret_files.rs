@@ -1,7 +1,11 @@
 //! Reads passwords and shared secrets from the files that the configuration names.
 
 use crate::{config::Config, error::ConfigError, secret::Secret, sections::cluster::ClusterConfig};
+use rollcall_text_files::{SecretFile, secret_warning};
 use std::path::Path;
+
+/// Nodes of different releases must agree on these secrets.
+const SHARED_KEY_FILES: [&str; 3] = ["cluster.secret_file", "cluster.accepted_secrets_file", "auth.jwt.secret_file"];
 
 /// Reads the secret files that the configuration and the environment name. Setting a secret both inline and as a file
 /// is an error, because it would be unclear which one applies.
@@ -52,8 +56,23 @@ fn fill_from_file(
     Ok(())
 }
 
-/// Reads a secret file and strips the trailing newline. Fails if the file is unreadable, empty, too long or not text.
+/// Fails if the file is unreadable, empty, too long or not text.
 fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
     let failed = |reason: String| ConfigError::SecretFile { key: named_by.to_owned(), path: path.to_owned(), reason };
-    rollcall_text_files::read_secret_file(path).map(Secret::new).map_err(failed)
+    let file = SecretFile::open(path).map_err(failed)?;
+    let secret = if SHARED_KEY_FILES.contains(&named_by) { file.shared_key() } else { file.secret() };
+    secret.map(Secret::new).map_err(failed)
+}
+
+/// Warns about the secrets that have white space at an end.
+pub(crate) fn warnings(Config { cluster, auth, .. }: &Config) -> impl Iterator<Item = String> {
+    let named = [
+        ("cluster.secret", &cluster.secret),
+        ("auth.jwt.secret", &auth.jwt.secret),
+        ("auth.postgres.password", &auth.postgres.password),
+        ("ROLLCALL_ADMIN_PASSWORD", &auth.admin_password),
+    ];
+    let users = auth.bootstrap_users.iter().map(|user| ("a password in auth.bootstrap_users", &user.password));
+    let all = named.into_iter().chain(users);
+    all.filter_map(|(key, secret)| Some(format!("{key} {}", secret_warning(secret.as_ref()?.reveal())?)))
 }

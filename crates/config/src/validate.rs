@@ -20,6 +20,8 @@ use std::{
 
 /// Maximum length of a node, cluster or policy name.
 const NAME_BYTES_MAX: usize = 64;
+/// A shorter cluster secret turns password verifiers off.
+pub const CLUSTER_SECRET_BYTES_MIN: usize = 16;
 /// Each accepted secret can add one attempt to a handshake between nodes.
 const ACCEPTED_SECRETS_MAX: usize = 4;
 const USERNAME_BYTES_MAX: usize = 256;
@@ -53,6 +55,7 @@ impl Config {
         findings.check_node(self);
         findings.check_cluster(&self.cluster);
         findings.check_mesh(self);
+        findings.check_secrets(self);
         findings.check_backup_token(self);
         findings.check_listeners(self);
         findings.check_exposure(self);
@@ -194,6 +197,17 @@ impl Validator {
             self.add_error(format!(
                 "auth.backup_token must have at least {BACKUP_TOKEN_BYTES_MIN} ASCII characters and no spaces; \
                  generate one with `openssl rand -hex 32`"
+            ));
+        }
+    }
+
+    fn check_secrets(&mut self, config: &Config) {
+        self.warnings.extend(crate::secret_files::warnings(config));
+        let is_short = config.cluster.secrets().next().is_some_and(|secret| secret.len() < CLUSTER_SECRET_BYTES_MIN);
+        if is_short && config.auth.password_verifiers {
+            self.add_warning(format!(
+                "password verifiers are off, so logins are slow: they need a cluster.secret of at least \
+                 {CLUSTER_SECRET_BYTES_MIN} bytes; create one with `openssl rand -hex 32`"
             ));
         }
     }

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use rollcall_outbound_tls::{ClientTls, TlsError, Verification, repair_stored_pem};
 use rollcall_resources::integration::{ConnectorError, Secret, TlsSettings};
+use rollcall_text_files::SecretFile;
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -28,8 +29,9 @@ impl Context {
     pub fn reveal(&self, secret: &Secret) -> Result<String, ConnectorError> {
         let Some(name) = secret.file_name() else { return Ok(secret.0.clone()) };
         let path = self.secrets_dir.join(name);
-        let text = std::fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
-        Ok(text.trim_start_matches('\u{FEFF}').trim_end_matches(['\r', '\n']).to_owned())
+        let file = SecretFile::open(&path).map_err(|error| unreadable(&path, &error))?;
+        // A target may have an empty password.
+        Ok(file.secret().unwrap_or_default())
     }
 
     pub(crate) fn tls(&self, settings: &TlsSettings) -> Result<ClientTls, ConnectorError> {
@@ -66,6 +68,6 @@ impl Context {
     }
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> ConnectorError {
+fn unreadable(path: &Path, error: &dyn std::fmt::Display) -> ConnectorError {
     ConnectorError::new(format!("cannot read the secret file {}: {error}", path.display()))
 }

@@ -261,3 +261,12 @@ fn a_secret_loses_its_final_line_endings_and_keeps_its_spaces_with_a_warning() {
         assert_eq!((input.passwords["a"].as_str(), input.warnings().len()), (password, warnings));
     }
 }
+
+#[test]
+fn a_reference_in_a_list_gives_one_item_per_line_and_stays_hidden() {
+    let (mut input, text) = (Input::default(), "[fleets.a]\nclient_ids = [{ from_file = \"ids\" }, \"x\\ny\"]");
+    input.add_file("m", text, &|_| Ok(Some("Client ID\r\nvan-1 \r\n\r\nvan-12\r\n".to_owned()))).unwrap();
+    assert_eq!(input.manifest.entries[0].fields["client_ids"], serde_json::json!(["van-1", "van-12", "x\ny"]));
+    let finding = crate::finding("fleets", "a", "client_ids", "no \"van-12\"");
+    assert_eq!(input.describe(&finding), "m:2: fleets.a: client_ids: no (secret: client_ids[1])");
+}

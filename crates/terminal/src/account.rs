@@ -1,10 +1,10 @@
 //! The options for the user name and password with which a subcommand authenticates.
 
-use crate::failure::Failure;
+use crate::{failure::Failure, output};
 use clap::Args;
 use rollcall_client::http::basic;
-use rollcall_text_files::read_secret_file;
-use std::path::PathBuf;
+use rollcall_text_files::{SecretFile, secret_warning};
+use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
 pub struct AccountArguments {
@@ -28,9 +28,29 @@ impl AccountArguments {
 
     /// Returns the given password, or else the one in the password file.
     pub fn read_password(&self) -> Result<Option<String>, Failure> {
-        let (None, Some(file)) = (&self.password, &self.password_file) else { return Ok(self.password.clone()) };
-        let password = read_secret_file(file)
-            .map_err(|reason| format!("cannot read --password-file {}: {reason}", file.display()))?;
-        Ok(Some(password))
+        let password = match (&self.password, &self.password_file) {
+            (None, Some(file)) => Some(
+                read_file(file)
+                    .map_err(|reason| format!("cannot read --password-file {}: {reason}", file.display()))?,
+            ),
+            (given, _) => given.clone(),
+        };
+        if let Some(problem) = password.as_deref().and_then(secret_warning) {
+            output::print_stderr(format_args!("warning: the password {problem}"));
+        }
+        Ok(password)
     }
+}
+
+fn read_file(path: &Path) -> Result<String, String> {
+    let file = SecretFile::open(path)?;
+    let password = file.secret()?;
+    // A release before 0.5.0 stored such line endings as part of a bootstrap user's password.
+    if password != file.shared_key()? {
+        output::print_stderr(format_args!(
+            "note: the extra line endings in {} are not part of the password",
+            path.display()
+        ));
+    }
+    Ok(password)
 }

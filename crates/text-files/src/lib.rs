@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod lines;
+mod list;
 mod pem;
 mod secret;
 mod spreadsheet;
@@ -13,8 +14,9 @@ mod table;
 mod text;
 
 pub use lines::lines;
+pub use list::{ParsedLine, parse_line, parse_list, split_list, trim_item};
 pub use pem::{Pem, PemError};
-pub use secret::read_secret_file;
+pub use secret::{SecretFile, parse_secret, read_secret_file, secret_warning};
 pub use spreadsheet::spreadsheet_artifact;
 pub use table::{Table, column_key};
 pub use text::{TextDecodeError, decode_text};

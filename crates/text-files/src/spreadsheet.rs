@@ -21,7 +21,7 @@ pub fn spreadsheet_artifact(cell: &str) -> Option<&'static str> {
 }
 
 /// The exponent must have a sign, because `12E45` is a plausible hexadecimal id.
-fn is_scientific_notation(cell: &str) -> bool {
+pub(crate) fn is_scientific_notation(cell: &str) -> bool {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let parts = cell.split_once("E+").or_else(|| cell.split_once("e+"));
     parts.is_some_and(|(mantissa, exponent)| mantissa.splitn(2, ['.', ',']).all(is_number) && is_number(exponent))

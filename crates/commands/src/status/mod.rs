@@ -2,16 +2,15 @@
 //! The exit code is 1 if any client's status is unknown. An offline client is not a failure.
 
 mod arguments;
-mod id_list;
 mod query;
 
 pub use arguments::StatusArguments;
 
 use crate::port::Port;
-use id_list::ParsedLine;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use query::{BatchOutcome, ClientStatus, QueryError, StatusClient};
 use rollcall_terminal::{failure::Failure, output};
+use rollcall_text_files::{ParsedLine, parse_line};
 use serde_json::json;
 use std::{
     io::{self, IsTerminal},
@@ -99,7 +98,7 @@ fn ids(arguments: &[String]) -> impl Iterator<Item = Result<InputId, Failure>> {
 }
 
 /// Queries a batch of client ids exactly as they were given, and returns the rows to print. An input line that matches
-/// no known client is then parsed by [`id_list`], and queried again if that yields a different id.
+/// no known client is then parsed by [`parse_line`], and queried again if that yields a different id.
 fn resolve(
     batch: Vec<InputId>,
     query: impl Fn(&[String]) -> Vec<QueryResult>,
@@ -114,7 +113,7 @@ fn resolve(
             &outcome,
             Ok(ClientStatus { epoch: None, online: false, .. }) | Err(QueryError::Refused { status: 400, .. })
         );
-        let id = match number.filter(|_| is_unknown).map(|number| (number, id_list::parse_line(number, &text))) {
+        let id = match number.filter(|_| is_unknown).map(|number| (number, parse_line(number, &text))) {
             None => text.clone(),
             Some((_, ParsedLine::Id(id))) => id,
             Some((_, ParsedLine::Blank)) => continue,

@@ -22,6 +22,7 @@ pub struct WatchArguments {
     pub(crate) from: Option<String>,
     /// HTTP addresses of nodes; if one fails, the next is used. By default the context's, or http://127.0.0.1:8080.
     #[arg(long, value_name = "URL", env = "ROLLCALL_URL", value_delimiter = ',')]
+    #[arg(value_parser = crate::list_option::item)]
     pub(crate) url: Vec<String>,
     #[command(flatten)]
     pub(crate) login: HttpLoginArguments,

@@ -48,7 +48,7 @@ fn the_three_node_example_parses_correctly() {
         name = "lab"
         seeds = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]
         expect_nodes = 3
-        secret = "change-me"
+        secret = "change-me-to-a-long-random-text"
         [listeners]
         mqtt = "127.0.0.1:1881"
         http = "127.0.0.1:8181"
@@ -66,7 +66,7 @@ fn the_three_node_example_parses_correctly() {
     .unwrap();
     assert_eq!(loaded.warnings, Vec::<String>::new());
     assert_eq!(loaded.config.cluster.seeds.len(), 3);
-    assert_eq!(loaded.config.cluster.secret.as_ref().unwrap().reveal(), "change-me");
+    assert_eq!(loaded.config.cluster.secret.as_ref().unwrap().reveal(), "change-me-to-a-long-random-text");
     assert_eq!(loaded.config.limits.messages_per_second, 100_000);
     let user = &loaded.config.auth.bootstrap_users[0];
     assert_eq!((user.username.as_str(), user.role), ("user0", Role::Client));

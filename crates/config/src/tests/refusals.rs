@@ -313,3 +313,11 @@ fn a_plain_admin_listener_off_loopback_is_warned_of_unless_it_is_firewalled() {
     assert_eq!(load(file, &variables("true")).unwrap().warnings, [""; 0]);
     assert!(refused(file, &variables("maybe"))[0].contains("must be true or false"));
 }
+
+#[test]
+fn a_short_or_padded_secret_produces_a_warning() {
+    let warnings = |text: &str, secret| load(text, &[("ROLLCALL_CLUSTER__SECRET", secret)]).unwrap().warnings.concat();
+    assert!(warnings("", "change-me").starts_with("password verifiers are off"));
+    assert_eq!(warnings("[auth]\npassword_verifiers = false", "change-me"), "");
+    assert_eq!(warnings("", "0123456789abcdef\n"), "cluster.secret ends with a line break, which is kept");
+}

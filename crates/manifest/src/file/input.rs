@@ -6,11 +6,12 @@ use super::{
     references::SecretStore,
 };
 use crate::{
-    fields::{PASSWORD, USERS, as_placeholder, is_within},
+    fields::{PASSWORD, POLICIES, USERS, as_placeholder, is_within},
     secrets::LITERAL_SECRET,
     toml_text::key,
 };
 use rollcall_api_model::{Manifest, ManifestEntry, ManifestFinding};
+use rollcall_text_files::secret_warning;
 use serde_json::Value;
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -86,12 +87,12 @@ impl Input {
     /// Warns about the references whose text has white space at an end, which no diff shows.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        const MESSAGE: &str = "the value starts or ends with white space, which is kept";
         let mut warnings = Vec::new();
         for ((section, name), (file, origin)) in &self.origins {
-            for (path, _) in origin.secrets.iter().filter(|(_, text)| text.trim() != text) {
+            for (path, problem) in origin.secrets.iter().filter_map(|(path, text)| Some((path, secret_warning(text)?)))
+            {
                 let label = label(section, name.as_deref().unwrap_or_default());
-                warnings.push(format!("{file}:{}: {label}: {path}: {MESSAGE}", line_of(origin, path)));
+                warnings.push(format!("{file}:{}: {label}: {path}: the value {problem}", line_of(origin, path)));
             }
         }
         warnings
@@ -100,18 +101,35 @@ impl Input {
     /// Formats a finding with its file and line, and without the values of references.
     #[must_use]
     pub fn describe(&self, finding: &ManifestFinding) -> String {
-        let ManifestFinding { section, name, field, message } = finding;
-        let found = [Some(name.clone()), None].into_iter().find_map(|name| self.origins.get(&(section.clone(), name)));
-        let location = found.map(|(file, origin)| format!("{file}:{}", line_of(origin, field))).unwrap_or_default();
-        let mut message = message.clone();
-        // A plan never sees a password, and masking a word of its message would reveal one.
-        let secrets = found.filter(|_| section != USERS).into_iter().flat_map(|(_, origin)| &origin.secrets);
-        for (_, secret) in secrets.filter(|(path, secret)| is_within(path, field) && secret.len() >= MASKED_BYTES_MIN) {
-            message = message.replace(&format!("{secret:?}"), "(secret)").replace(secret, "(secret)");
-        }
-        let mut parts = vec![location, label(section, name), field.clone(), message];
+        let ManifestFinding { section, name, field, .. } = finding;
+        let location = self.origin_of(finding).map(|(file, origin)| format!("{file}:{}", line_of(origin, field)));
+        let mut parts =
+            vec![location.unwrap_or_default(), label(section, name), field.clone(), self.masked_message(finding)];
         parts.retain(|part| !part.is_empty());
         parts.join(": ")
+    }
+
+    /// Returns the message of a finding without the values of references.
+    #[must_use]
+    pub fn masked_message(&self, finding: &ManifestFinding) -> String {
+        let ManifestFinding { section, field, .. } = finding;
+        let mut message = finding.message.clone();
+        // A plan never sees a password, and masking a word of its message would reveal one.
+        let secrets =
+            self.origin_of(finding).filter(|_| section != USERS).into_iter().flat_map(|(_, origin)| &origin.secrets);
+        // A finding about a policy can quote any of its fields.
+        let mut secrets: Vec<_> = secrets.filter(|(path, _)| section == POLICIES || is_within(path, field)).collect();
+        // One item of a list may contain another.
+        secrets.sort_by_key(|(_, secret)| std::cmp::Reverse(secret.len()));
+        for (path, secret) in secrets.into_iter().filter(|(_, secret)| secret.len() >= MASKED_BYTES_MIN) {
+            let mask = if path.ends_with(']') { format!("(secret: {path})") } else { "(secret)".to_owned() };
+            message = message.replace(&format!("{secret:?}"), secret).replace(secret, &mask);
+        }
+        message
+    }
+
+    fn origin_of(&self, ManifestFinding { section, name, .. }: &ManifestFinding) -> Option<&(Rc<str>, Origin)> {
+        [Some(name.clone()), None].into_iter().find_map(|name| self.origins.get(&(section.clone(), name)))
     }
 }
 

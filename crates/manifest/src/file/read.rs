@@ -3,6 +3,7 @@
 use super::references::{self, SecretStore};
 use crate::fields::{Fields, POLICIES, object};
 use rollcall_api_model::ManifestEntry;
+use rollcall_text_files::parse_list;
 use serde_json::{Number, Value};
 use toml::{
     Spanned,
@@ -104,10 +105,7 @@ impl Parser<'_> {
             DeValue::Integer(n) => number(i128::from_str_radix(n.as_str(), n.radix()).ok().and_then(Number::from_i128)),
             DeValue::Float(n) => number(n.as_str().parse().ok().and_then(Number::from_f64)),
             DeValue::Datetime(_) => Err("put a text in quotes, and give a time in Unix milliseconds".to_owned()),
-            DeValue::Array(items) => {
-                let items = items.iter().enumerate();
-                Ok(items.map(|(index, item)| self.value(&format!("{path}[{index}]"), item, origin)).collect())
-            }
+            DeValue::Array(items) => self.array(path, items, origin),
             DeValue::Table(table) => self.table(path, table, origin),
         };
         self.depth -= 1;
@@ -115,6 +113,25 @@ impl Parser<'_> {
             self.file.errors.push((line, format!("{path}: {problem}")));
             Value::Null
         })
+    }
+
+    /// A reference whose text has several lines stands for one item per line.
+    fn array(&mut self, path: &str, items: &[Spanned<DeValue<'_>>], origin: &mut Origin) -> Result<Value, String> {
+        let mut values = Vec::new();
+        for item in items {
+            match self.value(&format!("{path}[{}]", values.len()), item, origin) {
+                Value::String(text) if item.get_ref().is_table() && text.contains(['\n', '\r']) => {
+                    origin.secrets.pop();
+                    let list = parse_list(&text, path == "client_ids");
+                    for line in list.map_err(|problem| format!("in the referenced text, {problem}"))? {
+                        origin.secrets.push((format!("{path}[{}]", values.len()), line.clone()));
+                        values.push(Value::String(line));
+                    }
+                }
+                value => values.push(value),
+            }
+        }
+        Ok(Value::Array(values))
     }
 
     fn table(&mut self, path: &str, table: &DeTable<'_>, origin: &mut Origin) -> Result<Value, String> {

@@ -1,6 +1,7 @@
 //! References to values outside the file, such as `{ from_env = "NAME" }`.
 
 use crate::fields::{Fields, placeholder};
+use rollcall_text_files::parse_secret;
 use serde_json::Value;
 
 pub(super) const FROM_ENV: &str = "from_env";
@@ -34,20 +35,11 @@ pub(super) fn resolve(mut reference: Fields, store: SecretStore<'_>) -> Result<V
         Some((FROM_FILE, Some(path))) => (SecretSource::File(path), format!("the file {path}")),
         _ => return Err(SYNTAX.to_owned()),
     };
-    match store(source).map_err(|cause| format!("cannot read {subject}: {cause}"))?.map(without_final_lines) {
+    match store(source).map_err(|cause| format!("cannot read {subject}: {cause}"))?.as_deref().map(parse_secret) {
         // CI systems pass an undefined secret as an empty variable.
         Some(text) if text.is_empty() => Err(format!("{subject} is empty")),
         Some(text) => Ok(Value::String(text)),
         None if or_stored => Ok(placeholder(&format!("{subject} does not exist"))),
         None => Err(format!("{subject} does not exist")),
     }
-}
-
-/// Editors and `echo` add line endings, also to the Kubernetes Secret behind a variable.
-fn without_final_lines(mut text: String) -> String {
-    let content = text.trim_end().len();
-    if let Some(spaces) = text[content..].find(['\r', '\n']) {
-        text.truncate(content + spaces);
-    }
-    text
 }

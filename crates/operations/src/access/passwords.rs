@@ -2,7 +2,7 @@
 //! cluster secret.
 
 use crate::access::{settings::verifier_secrets, verifier_fetch::fetch_verifiers, verifier_file::VerifierFile};
-use rollcall_admission::{Admission, VERIFIER_SECRET_BYTES_MIN, VerifierKeyPlan, VerifierSecrets};
+use rollcall_admission::{Admission, VerifierKeyPlan, VerifierSecrets};
 use rollcall_cluster::{
     ClusterChange, ClusterOutcome, ClusterRefusal, VERIFIERS_FORMAT, VerifierChange, VerifierKeyId, WrappedVerifierKey,
 };
@@ -35,11 +35,6 @@ impl PasswordReplicator {
         metrics::describe_gauge!(VERIFIERS, "users with a password verifier, whose logins need no password hash");
         metrics::describe_gauge!(KEY_CURRENT, "1 once the verifier key is stored under this node's cluster secrets");
         let secrets = verifier_secrets(config);
-        if config.auth.password_verifiers && config.cluster.secret.is_some() && secrets.is_none() {
-            tracing::warn!(
-                "password verifiers are off: they need a cluster.secret of at least {VERIFIER_SECRET_BYTES_MIN} bytes"
-            );
-        }
         let uses_file = secrets.is_some() && config.auth.authenticators.contains(&Authenticator::Postgres);
         let file = VerifierFile::new(&config.node.data_dir, Arc::clone(&admission), uses_file);
         PasswordReplicator { admission, replication, secrets, file }

@@ -1,7 +1,10 @@
 //! Derives from the configuration how passwords are stored and verified.
 
 use rollcall_admission::{VERIFIER_SECRET_BYTES_MIN, VerifierSecrets};
-use rollcall_config::{Authenticator, Config};
+use rollcall_config::{Authenticator, CLUSTER_SECRET_BYTES_MIN, Config};
+
+// The configuration must warn about exactly the secrets that are too short.
+const _: () = assert!(CLUSTER_SECRET_BYTES_MIN == VERIFIER_SECRET_BYTES_MIN);
 
 /// Returns true if SCRAM-SHA-256 authentication is enabled.
 pub fn is_scram_enabled(config: &Config) -> bool {

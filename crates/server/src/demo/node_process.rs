@@ -153,7 +153,8 @@ fn configuration(name: &str, data: &Path, ports: NodePorts, all: &[NodePorts]) -
     let nodes = all.len();
     format!(
         "[node]\nname = \"{name}\"\ndata_dir = {data}\nadvertise_host = \"127.0.0.1\"\n\
-         [cluster]\nname = \"demo\"\nseeds = [{seeds}]\nexpect_nodes = {nodes}\nlease_ms = {LEASE_MS}\nsecret = \"demo\"\n\
+         [cluster]\nname = \"demo\"\nseeds = [{seeds}]\nexpect_nodes = {nodes}\nlease_ms = {LEASE_MS}\n\
+         secret = \"the secret of the demo\"\n\
          [listeners]\nmqtt = \"127.0.0.1:{mqtt}\"\nhttp = \"127.0.0.1:{http}\"\nadmin = \"127.0.0.1:{admin}\"\n\
          mesh = \"127.0.0.1:{mesh}\"\n\
          [[auth.bootstrap_users]]\nusername = \"{USERNAME}\"\npassword = \"{PASSWORD}\"\nrole = \"viewer\"\n\

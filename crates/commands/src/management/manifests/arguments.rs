@@ -23,6 +23,7 @@ pub struct ApplyArguments {
     pub(super) dry_run: bool,
     /// Delete what the files do not list. With a value such as `rules,sinks`, only in those sections.
     #[arg(long, value_name = "SECTIONS", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    #[arg(value_parser = crate::list_option::item)]
     pub(super) prune: Option<Vec<String>>,
     /// Also prune sinks and sources that have pending records or dead letters.
     #[arg(long, requires = "prune")]

@@ -57,6 +57,6 @@ fn read_secret(folder: &Path, source: SecretSource<'_>) -> Result<Option<String>
             value => Ok(value.ok()),
         },
         SecretSource::File(name) if matches!(folder.join(name).try_exists(), Ok(false)) => Ok(None),
-        SecretSource::File(name) => read_secret_file(&folder.join(name)).map(|text| Some(text.replace("\r\n", "\n"))),
+        SecretSource::File(name) => read_secret_file(&folder.join(name)).map(Some),
     }
 }

@@ -1,7 +1,7 @@
-//! Parses the lines of a client id list that was saved by an editor or a spreadsheet.
-//!
-//! A client id may contain spaces, quotes and commas, so each line is first queried unchanged. The rules here apply
-//! only to a line that is not a known client id.
+//! Reads lists of ids and patterns: a file from an editor or a spreadsheet, or the value of an option or variable.
+
+use crate::spreadsheet::is_scientific_notation;
+use std::io::Cursor;
 
 /// Column separators of CSV and TSV files.
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
@@ -9,12 +9,12 @@ const SEPARATORS: [char; 3] = [',', ';', '\t'];
 const HEADINGS: [&str; 10] =
     ["id", "ids", "client", "clients", "clientid", "clientids", "device", "devices", "deviceid", "vin"];
 
-/// The interpretation of a line that is not a known client id.
+/// The interpretation of a line of a list file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum ParsedLine<'a> {
+pub enum ParsedLine<'a> {
     /// An id, without the padding, quotes and empty columns around it.
     Id(String),
-    /// The line may be a client id, or other text such as a title. It is queried as an id, and a warning is printed.
+    /// The line may be a client id, or other text such as a title. It deserves a warning if it matches nothing.
     Doubtful(&'a str),
     Heading,
     /// A row of empty cells, or a spreadsheet's `sep=` line.
@@ -23,20 +23,62 @@ pub(super) enum ParsedLine<'a> {
     Ambiguous(&'static str),
 }
 
+/// Returns the items of a file with one per line. Only a list of client ids can have a heading, because `devices` is
+/// a plausible topic or user.
+///
+/// # Errors
+/// Fails on an ambiguous line, and on an empty list, which often means "everything". No error quotes the text.
+pub fn parse_list(text: &str, has_client_ids: bool) -> Result<Vec<String>, String> {
+    let mut items = Vec::new();
+    for line in crate::lines(Cursor::new(text.to_owned())) {
+        let (number, line) = line.map_err(|error| error.to_string())?;
+        match parse_line(items.len() + 1, &line) {
+            ParsedLine::Heading if !has_client_ids => {
+                items.push(unquoted(cell_of(&line)).unwrap_or_else(|| cell_of(&line).to_owned()))
+            }
+            ParsedLine::Heading | ParsedLine::Blank => {}
+            ParsedLine::Id(item) => items.push(item),
+            // A bare `#` is also the filter for all topics, so a comment must not be skipped in silence.
+            ParsedLine::Doubtful(item) if item.starts_with("# ") || item.starts_with("```") => {
+                return Err(format!("line {number} looks like a comment; remove it, or put the item in double quotes"));
+            }
+            ParsedLine::Doubtful(item) => items.push(item.to_owned()),
+            ParsedLine::Ambiguous(problem) => return Err(format!("line {number} {problem}")),
+        }
+    }
+    if items.is_empty() { Err("the list has no items".to_owned()) } else { Ok(items) }
+}
+
+/// Returns the items of a value that has commas or line breaks between them.
+pub fn split_list(value: &str) -> impl Iterator<Item = &str> {
+    value.split([',', '\n', '\r']).map(trim_item).filter(|item| !item.is_empty())
+}
+
+#[must_use]
+pub fn trim_item(item: &str) -> &str {
+    item.trim_matches(is_padding)
+}
+
+fn cell_of(line: &str) -> &str {
+    line.trim_matches(|c| is_padding(c) || SEPARATORS.contains(&c))
+}
+
 /// Parses one line. `number` starts at 1; only the first line can be a heading.
-pub(super) fn parse_line(number: usize, line: &str) -> ParsedLine<'_> {
-    let cell = line.trim_matches(|c| is_padding(c) || SEPARATORS.contains(&c));
+#[must_use]
+pub fn parse_line(number: usize, line: &str) -> ParsedLine<'_> {
+    let cell = cell_of(line);
     if cell.is_empty() || cell == "\"\"" || (number == 1 && cell == "sep=") {
         return ParsedLine::Blank;
     }
     let letters = cell.chars().filter(|c| c.is_alphanumeric()).map(|c| c.to_ascii_lowercase());
-    if number == 1 && HEADINGS.iter().any(|heading| heading.chars().eq(letters.clone())) {
+    let is_pattern = cell.contains(['*', '?', '/', '$']);
+    if number == 1 && !is_pattern && HEADINGS.iter().any(|heading| heading.chars().eq(letters.clone())) {
         return ParsedLine::Heading;
     }
     if let Some(id) = unquoted(cell) {
         return if id.is_empty() { ParsedLine::Blank } else { ParsedLine::Id(id) };
     }
-    if is_rounded_number(cell) {
+    if is_scientific_notation(cell) {
         ParsedLine::Ambiguous(
             "is a number that a spreadsheet has rounded; format the column as text and export it again",
         )
@@ -71,15 +113,26 @@ fn unquoted(cell: &str) -> Option<String> {
     })
 }
 
-/// Returns true for scientific notation such as `3.56938E+14`, which is how a spreadsheet exports an IMEI.
-fn is_rounded_number(cell: &str) -> bool {
-    let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.' || c == ',');
-    cell.split_once("E+").is_some_and(|(mantissa, exponent)| is_number(mantissa) && is_number(exponent))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_has_the_same_items_however_it_was_saved() {
+        for saved in ["a\nb", "\u{feff}a \r\n\r\n\"b\"\r\n", "sep=;\rClient ID;\ra;\r;\rb;"] {
+            assert_eq!(parse_list(saved, true).unwrap(), ["a", "b"], "{saved:?}");
+        }
+        assert_eq!(split_list(" a,\r\nb\nc,").collect::<Vec<_>>(), ["a", "b", "c"]);
+        for unusable in ["id\n;", "a\nb,c", "# trucks\na"] {
+            assert!(parse_list(unusable, true).is_err(), "{unusable:?}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_or_topic_is_not_taken_for_a_heading() {
+        assert_eq!(parse_list("device-*\nb", true).unwrap(), ["device-*", "b"]);
+        assert_eq!(parse_list("devices\nb/#", false).unwrap(), ["devices", "b/#"]);
+    }
 
     #[test]
     fn padding_quotes_and_empty_columns_are_not_part_of_an_id() {
