@@ -1,6 +1,6 @@
 //! Manifests: the users, policies and resources of a cluster as one document, and the plans to apply them.
 
-use crate::{open_enum::OpenEnum, users::Role};
+use crate::{findings::ChangeFinding, open_enum::OpenEnum, users::Role};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -98,6 +98,12 @@ pub struct ManifestFinding {
     pub message: String,
 }
 
+impl From<ChangeFinding> for ManifestFinding {
+    fn from(ChangeFinding { section, name, field, message, .. }: ChangeFinding) -> Self {
+        ManifestFinding { section, name, field, message }
+    }
+}
+
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ManifestPlan {
     /// Changed passwords are not included.
@@ -105,6 +111,9 @@ pub struct ManifestPlan {
     /// A manifest with errors cannot be applied.
     pub errors: Vec<ManifestFinding>,
     pub warnings: Vec<ManifestFinding>,
+    /// Those with the severity `warning` are also in `warnings`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<ChangeFinding>,
     /// The current administrators. Change them after the other users.
     pub administrators: Vec<String>,
     /// The user that made the request, if any. Change it last.

@@ -1,6 +1,6 @@
 //! Authorization policies and changes to their list.
 
-use crate::open_enum::OpenEnum;
+use crate::{findings::ChangeFinding, open_enum::OpenEnum};
 use rollcall_cluster::RetainCondition;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -116,6 +116,8 @@ pub struct PolicyChangeResult {
     pub with_share_prefix: Vec<String>,
     /// Null except in a dry run.
     pub impact: Option<PolicyImpact>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<ChangeFinding>,
 }
 
 /// Counts over the connected clients and offline sessions of the whole cluster.
@@ -164,4 +166,6 @@ pub struct ImportedPolicies {
     pub result: String,
     /// The number of policies that are evaluated before the set.
     pub place: usize,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<ChangeFinding>,
 }

@@ -69,6 +69,7 @@ pub(super) async fn respond(
     method: &Method,
 ) -> Result<Response<Body>, Problem> {
     let call = Call {
+        review: crate::review::Review::new(worker),
         worker,
         deps: &worker.deps,
         caller,

@@ -1,10 +1,12 @@
 //! The context of one management call: the node's services, and the caller on whose behalf changes are submitted.
 
-use crate::caller::{Caller, refusal_problem};
+use crate::{
+    caller::{Caller, refusal_problem},
+    review::Review,
+};
 use rollcall_cluster::{AuditAction, ClusterOutcome, Condition, ManagedChange};
 use rollcall_contracts::AccessChangeRequest;
 use rollcall_http_gateway::{Dependencies, data_plane::worker::Worker, error_response::Problem, in_runtime::InRuntime};
-use std::pin::pin;
 use tokio::time::Instant;
 
 /// The context that every management handler receives.
@@ -15,6 +17,7 @@ pub(crate) struct Call<'a> {
     pub(crate) query: Option<String>,
     /// Precedes authentication, which can wait under overload.
     pub(crate) received_at: Instant,
+    pub(crate) review: Review<'a>,
 }
 
 impl Call<'_> {
@@ -40,7 +43,12 @@ impl Call<'_> {
         self.submit_change(Condition::Always, ManagedChange::Note { deed, object, detail }).await
     }
 
-    /// Submits a change to the cluster group and waits for the outcome.
+    pub(crate) fn change_request(&self, only_if: Condition, change: ManagedChange) -> AccessChangeRequest {
+        let (requested_by, source) = (self.caller.name().to_owned(), self.caller.source().to_owned());
+        AccessChangeRequest { requested_by, source, only_if, change }
+    }
+
+    /// Checks a change, submits it to the cluster group and waits for the outcome.
     pub(crate) async fn submit_change(&self, only_if: Condition, change: ManagedChange) -> Result<(), Problem> {
         self.commit_change(only_if, change).await.map(drop)
     }
@@ -51,15 +59,7 @@ impl Call<'_> {
         only_if: Condition,
         change: ManagedChange,
     ) -> Result<ClusterOutcome, Problem> {
-        let asked = AccessChangeRequest {
-            requested_by: self.caller.name().to_owned(),
-            source: self.caller.source().to_owned(),
-            only_if,
-            change,
-        };
-        let future = pin!(self.deps.access.change(asked));
-        let outcome = InRuntime { runtime: &self.deps.runtime, future }.await.map_err(|_| Problem::NO_QUORUM)?;
-        match outcome {
+        match self.review.commit(self.change_request(only_if, change)).await.map_err(|_| Problem::NO_QUORUM)? {
             ClusterOutcome::Refused(refusal) => Err(refusal_problem(&refusal)),
             outcome => Ok(outcome),
         }

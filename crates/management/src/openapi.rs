@@ -174,6 +174,7 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
     ),
     components(schemas(
         rollcall_api_model::Problem,
+        rollcall_api_model::DryRun,
         rollcall_api_model::PacketLine,
         rollcall_api_model::MessageLine,
         rollcall_api_model::Notice,

@@ -4,14 +4,17 @@ use crate::{
     access, alarms, backup,
     call::Call,
     caller::Caller,
-    clients, cluster, condition, diagnostics, fleets, identities, integration,
+    check, clients, cluster, condition, diagnostics, fleets, identities, integration,
     json_body::problem_response,
     kicks, log_level, manifests, members, messaging, node_status, openapi,
-    path::{Endpoint, Route},
-    quota, rebalance, refusals, resources, search, statistics,
+    path::{Endpoint, PREFIX, Route},
+    quota, rebalance, refusals, resources,
+    review::Review,
+    search, statistics,
 };
-use actix_http::{Method, Request, Response};
+use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_api_model::{DRY_RUN_PREFIX, DryRun};
 use rollcall_http_gateway::{
     body::Body,
     data_plane::{
@@ -20,9 +23,13 @@ use rollcall_http_gateway::{
     },
     error_response::Problem,
     request::body,
+    response::json,
 };
 
-/// Handles one request under [`crate::path::PREFIX`].
+const NO_DRY_RUN: Problem =
+    Problem::invalid("no_dry_run", "this call has no dry run at this path; nothing was changed");
+
+/// Handles one request under [`PREFIX`].
 pub(crate) async fn respond(thread: &WorkerThread, request: &mut Request) -> Response<Body> {
     match handle_request(thread, request).await {
         Ok(response) => response,
@@ -39,7 +46,9 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
         body::ignore(request).await?;
         return Ok(into_buffered(description));
     }
-    let (route, endpoint) = Route::from_request(request.path(), request.method())?;
+    let tried = request.path().strip_prefix(PREFIX).and_then(|path| path.strip_prefix(DRY_RUN_PREFIX));
+    let tried = tried.map(|path| format!("{PREFIX}{path}"));
+    let (route, endpoint) = Route::from_request(tried.as_deref().unwrap_or(request.path()), request.method())?;
     let method = match request.method() {
         &Method::HEAD => Method::GET,
         method => method.clone(),
@@ -61,6 +70,11 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
     if method != Method::GET && !endpoint.supports_preconditions() {
         condition::reject_preconditions(request)?;
     }
+    let query = request.uri().query().map(str::to_owned);
+    if tried.is_some() {
+        let call = Call { worker, deps: &worker.deps, caller, received_at, query, review: Review::dry_run(worker) };
+        return Box::pin(dry_run(&call, request, method, endpoint)).await.map(into_buffered);
+    }
     if endpoint == Endpoint::PresenceEvents {
         body::ignore(request).await?;
         return clients::events(worker, request).await;
@@ -68,8 +82,7 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
     if endpoint == Endpoint::Backup {
         return backup::respond(worker, caller, request, &method).await;
     }
-    let call =
-        Call { worker, deps: &worker.deps, caller, received_at, query: request.uri().query().map(str::to_owned) };
+    let call = Call { worker, deps: &worker.deps, caller, received_at, query, review: Review::new(worker) };
     match endpoint {
         Endpoint::AllDeviceKeys => {
             body::ignore(request).await?;
@@ -83,8 +96,42 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
             body::ignore(request).await?;
             diagnostics::subscribe::stream(&call, request).await
         }
-        endpoint => call.dispatch(request, method, endpoint).await.map(into_buffered),
+        endpoint => {
+            let mut response = call.dispatch(request, method, endpoint).await?;
+            if response.status().is_success() {
+                check::header::attach(&mut response, call.review.findings());
+            }
+            Ok(into_buffered(response))
+        }
     }
+}
+
+/// Runs a handler up to its commit. It must change nothing except through [`Review`].
+async fn dry_run(
+    call: &Call<'_>,
+    request: &mut Request,
+    method: Method,
+    endpoint: Endpoint,
+) -> Result<Response<Bytes>, Problem> {
+    use Endpoint::{
+        Authority, BlockRule, Certificate, Policies, Policy, PolicyChanges, PolicyPosition, Resource, Token, User,
+        UserDeletions,
+    };
+    let is_supported = matches!(endpoint, User(_) | UserDeletions | Token(_) | BlockRule(_) | Resource(..))
+        || matches!(endpoint, Policies | Policy(_) | PolicyChanges | PolicyPosition(_) | Authority(_) | Certificate(_));
+    if method == Method::GET || !is_supported {
+        return Err(NO_DRY_RUN);
+    }
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let result = call.dispatch(request, method, endpoint).await;
+    let findings = call.review.findings();
+    let mut response = match call.review.has_stopped() || result.as_ref().is_ok_and(|one| one.status().is_success()) {
+        true => json(StatusCode::OK, &DryRun { findings: findings.to_vec() }),
+        false => result?,
+    };
+    // A resource that is still in use has findings too, for a caller that plans to delete its users first.
+    check::header::attach(&mut response, findings);
+    Ok(response)
 }
 
 impl Call<'_> {

@@ -7,13 +7,14 @@ use super::policies::{check_storable, find_unreachable, invalid_value, policy_er
 use crate::{
     call::Call,
     caller::refusal_problem,
+    check::patterns::has_share_prefix,
     json_body::{import_body, with_cause},
     node_names::NodeNames,
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
-use rollcall_cluster::{Condition, ManagedChange, Policy, PolicyChange, PolicyError, PolicySet, ProposedPolicies};
+use rollcall_cluster::{Condition, ManagedChange, Policy, PolicyChange, PolicyError, PolicySet};
 use rollcall_contracts::ClusterPolicyImpact;
 use rollcall_http_gateway::{error_response::Problem, response::json};
 
@@ -73,30 +74,27 @@ async fn apply(call: &Call<'_>, change: ManagedChange) -> Result<api::PolicyChan
         return Err(Problem::OLDER_MEMBERS);
     }
     call.submit_change(Condition::Always, change).await?;
-    let policies = call.read_state(|state| state.policies().to_vec())?;
-    let unreachable = find_unreachable(&policies);
-    Ok(api::PolicyChangeResult {
-        with_share_prefix: find_share_prefixes(&policies),
-        order: policies.into_iter().map(|policy| policy.name).collect(),
-        unreachable,
-        impact: None,
-    })
+    Ok(result(call, &call.read_state(|state| state.policies().to_vec())?))
 }
 
-fn find_share_prefixes(policies: &[Policy]) -> Vec<String> {
-    let found = policies.iter().filter(|policy| policy.resources.iter().any(|topic| topic.starts_with("$share/")));
-    found.map(|policy| policy.name.clone()).collect()
+fn result(call: &Call<'_>, policies: &[Policy]) -> api::PolicyChangeResult {
+    let name = |policy: &Policy| policy.name.clone();
+    api::PolicyChangeResult {
+        // The end marker has no name.
+        order: policies.iter().map(name).filter(|name| !name.is_empty()).collect(),
+        unreachable: find_unreachable(policies),
+        with_share_prefix: policies.iter().filter(|policy| has_share_prefix(policy)).map(name).collect(),
+        impact: None,
+        findings: call.review.findings().to_vec(),
+    }
 }
 
 async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<api::PolicyChangeResult, Problem> {
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
-    let (current, changed) =
-        call.read_state(|state| (state.stored_policies().to_vec(), state.policies_after(change)))?;
-    let proposed = ProposedPolicies::new(&current, changed.map_err(|refusal| refusal_problem(&refusal))?);
-    let (order, unreachable) = (proposed.names().map(str::to_owned).collect(), find_unreachable(&proposed.stored));
-    let with_share_prefix = find_share_prefixes(&proposed.stored);
     let ClusterPolicyImpact { total, unresponsive_nodes, is_complete } =
-        call.in_runtime(call.deps.diagnostics.policy_impact(proposed)).await;
+        call.review.preview(&change.clone().into()).await.policy_impact;
+    let changed =
+        call.read_state(|state| state.policies_after(change))?.map_err(|refusal| refusal_problem(&refusal))?;
     let impact = api::PolicyImpact {
         clients_checked: total.clients_checked,
         clients_affected: total.clients_affected,
@@ -109,5 +107,5 @@ async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<api::PolicyCh
         complete: is_complete,
         unanswered: NodeNames::new(call).missing(&unresponsive_nodes),
     };
-    Ok(api::PolicyChangeResult { order, unreachable, with_share_prefix, impact: Some(impact) })
+    Ok(api::PolicyChangeResult { impact: Some(impact), ..result(call, &changed) })
 }

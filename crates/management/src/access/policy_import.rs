@@ -32,14 +32,20 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     validate(request, &import)?;
     let plan = call.read_state(|state| state.plan_policy_import(&import))?;
     let plan = plan.map_err(|refusal| refusal_problem(&refusal))?;
-    let result = if dry_run { plan.result } else { store(call, import, plan.result).await? };
+    let result = if dry_run {
+        call.review.preview(&ManagedChange::ImportPolicies(import)).await;
+        plan.result
+    } else {
+        store(call, import, plan.result).await?
+    };
     let result = match result {
         PolicyImportResult::Created => "created",
         PolicyImportResult::Replaced => "replaced",
         PolicyImportResult::Unchanged => "unchanged",
         PolicyImportResult::Exists => "exists",
     };
-    Ok(json(StatusCode::OK, &api::ImportedPolicies { result: result.to_owned(), place: plan.position }))
+    let findings = call.review.findings().to_vec();
+    Ok(json(StatusCode::OK, &api::ImportedPolicies { result: result.to_owned(), place: plan.position, findings }))
 }
 
 fn validate(request: &Request, import: &PolicyImport) -> Result<(), Problem> {

@@ -38,9 +38,7 @@ pub(crate) async fn delete_expired(call: &Call<'_>) -> Result<(), Problem> {
     if deletions.is_empty() {
         return Ok(());
     }
-    match call.submit_change(Condition::Always, ManagedChange::ChangeResources(ResourceBatch(deletions))).await {
-        Err(problem) if problem.status.is_server_error() => Err(problem),
-        // A concurrent write has deleted or renewed them.
-        _ => Ok(()),
-    }
+    let request = call.change_request(Condition::Always, ManagedChange::ChangeResources(ResourceBatch(deletions)));
+    // A refusal means that a concurrent write has deleted or renewed them.
+    call.review.commit_maintenance(request).await.map(drop).map_err(|_| Problem::NO_QUORUM)
 }

@@ -50,8 +50,8 @@ async fn test<K: ResourceKind>(
     name: &str,
     settings_of: impl FnOnce(K::Compiled) -> Option<ConnectorSettings>,
 ) -> Result<Response<Bytes>, DetailedProblem> {
-    let (kind, access) = (DynResourceKind::find(K::PATH).ok_or(Problem::NO_SUCH_PATH)?, &*call.deps.access);
-    let operations = ResourceOperations { kind, access, caller: call.caller.account(), source: call.caller.source() };
+    let kind = DynResourceKind::find(K::PATH).ok_or(Problem::NO_SUCH_PATH)?;
+    let operations = ResourceOperations::new(call, kind);
     let body = read_json(request, kind).await?;
     // This applies the rules of a write, so a test can send a stored secret only where a write could.
     let (content, warning) =

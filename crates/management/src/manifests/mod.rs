@@ -4,6 +4,7 @@
 //! therefore repeat it on any node.
 
 mod context;
+mod findings;
 mod planning;
 mod records;
 pub(crate) mod settings;

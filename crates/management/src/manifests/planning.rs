@@ -37,7 +37,9 @@ pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan
         let keys: Vec<String> = plan.compared_secrets.iter().map(|(key, _)| key.to_string()).collect();
         call.record_audit(AuditAction::CompareSecrets, &keys.join(", "), &format!("resources: {}", keys.len())).await?;
     }
-    records::check(call, &mut plan.report, given.discard_records).await?;
+    if !given.discard_records {
+        records::reject_stuck(call, &mut plan.report).await?;
+    }
     Ok((plan, given))
 }
 

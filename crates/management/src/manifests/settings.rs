@@ -2,10 +2,11 @@
 
 use super::{
     context::{catch_up, commit, concurrent_change, offload},
-    planning, records,
+    findings, planning, records,
 };
 use crate::{
     call::Call,
+    check::{DRY_RUN_TIMEOUT, WRITE_TIMEOUT},
     condition,
     resources::problems::{CHANGE_PENDING, DetailedProblem},
 };
@@ -13,9 +14,9 @@ use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use rollcall_api_model::{self as api, ChangeAction, ChangeTarget, ManifestFinding};
-use rollcall_cluster::{Condition, ManagedChange, Policy, ProposedPolicies};
+use rollcall_cluster::{Condition, ManagedChange};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_manifest::{POLICIES, Plan, USERS, finding};
+use rollcall_manifest::{POLICIES, Plan, USERS};
 use rollcall_resources::{ResourceKind as _, SinkKind};
 use std::collections::BTreeSet;
 
@@ -46,25 +47,11 @@ pub(crate) async fn export(call: &Call<'_>) -> Result<Response<Bytes>, DetailedP
     responses((status = 200, description = "the changes, errors and warnings", body = api::ManifestPlan)),
 )]
 pub(crate) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
-    let (Plan { mut report, policies, .. }, _) = planning::plan(call, request).await?;
-    if let Some((_, policies)) = policies.filter(|_| report.errors.is_empty()) {
-        report.warnings.extend(policy_impact(call, policies).await?);
-    }
+    let (plan, given) = planning::plan(call, request).await?;
+    findings::check(call, &plan, &given, DRY_RUN_TIMEOUT).await?;
+    let mut report = api::ManifestPlan { findings: call.review.findings().to_vec(), ..plan.report };
+    report.warnings.extend(report.findings.iter().filter(|one| one.is_warning()).cloned().map(ManifestFinding::from));
     Ok(json(StatusCode::OK, &report))
-}
-
-async fn policy_impact(call: &Call<'_>, mut policies: Vec<Policy>) -> Result<Option<ManifestFinding>, Problem> {
-    policies.push(Policy::end_of_list());
-    let current = call.read_state(|state| state.stored_policies().to_vec())?;
-    let proposed = offload(call, move || ProposedPolicies::new(&current, policies)).await?;
-    let total = call.in_runtime(call.deps.diagnostics.policy_impact(proposed)).await.total;
-    let counts = [
-        ("clients that may no longer connect", total.clients_losing_connect),
-        ("clients that lose a permission to publish", total.clients_losing_publish),
-        ("subscriptions that are suspended", total.subscriptions_suspended),
-    ];
-    let losses: Vec<_> = counts.iter().filter(|(_, n)| *n > 0).map(|(label, n)| format!("{label}: {n}")).collect();
-    Ok((!losses.is_empty()).then(|| finding(POLICIES, "", "", losses.join("; "))))
 }
 
 /// Applies the planned changes of a manifest's policies and resources. It does not change users.
@@ -75,8 +62,10 @@ async fn policy_impact(call: &Call<'_>, mut policies: Vec<Policy>) -> Result<Opt
     responses((status = 204, description = "success")),
 )]
 pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
-    let (Plan { report, policies, batches, sink_removal, .. }, given) = planning::plan(call, request).await?;
-    ensure_as_planned(&report, &given.planned)?;
+    let (plan, given) = planning::plan(call, request).await?;
+    ensure_as_planned(&plan.report, &given.planned)?;
+    findings::check(call, &plan, &given, WRITE_TIMEOUT).await?;
+    let Plan { report, policies, batches, sink_removal, .. } = plan;
     let integration = &call.deps.integration;
     let updated = targets(&report, ChangeAction::Update).filter(|target| target.section == SinkKind::PATH);
     let writable = try_join_all(updated.map(|sink| integration.wait_until_writable(&sink.name)));

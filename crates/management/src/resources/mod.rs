@@ -84,8 +84,8 @@ async fn handle(
     kind: &DynResourceKind,
     name: Option<&str>,
 ) -> Result<Response<Bytes>, DetailedProblem> {
-    let (access, runtime) = (&*call.deps.access, &call.deps.runtime);
-    let operations = ResourceOperations { kind, access, caller: call.caller.account(), source: call.caller.source() };
+    let runtime = &call.deps.runtime;
+    let operations = ResourceOperations::new(call, kind);
     let failed = |error| DetailedProblem::of(error, kind, name.unwrap_or_default());
     let is_mute = kind.path == AlertMuteKind::PATH;
     let Some(name) = name else {
@@ -101,7 +101,7 @@ async fn handle(
                 mute_expiry::resolve(call, &mut body)?;
             }
             if take_dry_run(&mut body) {
-                operations.validate_put(name, body, only_if).map_err(failed)?;
+                call.review.preview(&operations.validate_put(name, body, only_if).map_err(failed)?).await;
                 return Ok(condition::no_content());
             }
             if is_mute {

@@ -127,7 +127,7 @@ impl Node {
     }
 
     fn operations(&self) -> ResourceOperations<'_> {
-        ResourceOperations { kind: &KIND, access: self, caller: &self.caller, source: "" }
+        ResourceOperations { kind: &KIND, access: self, caller: &self.caller, source: "", review: None }
     }
 
     fn put(&self, name: &str, body: Value) -> Result<Written, ResourceError> {

@@ -2,6 +2,7 @@
 //! every API on top of these operations enforces the same rules.
 
 use super::warning::warning_response;
+use crate::{call::Call, review::Review};
 use rollcall_api_model::Resource;
 use rollcall_cluster::{
     ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, ResourceContent, ResourceKey, ResourcePut,
@@ -67,9 +68,16 @@ pub(crate) struct ResourceOperations<'a> {
     pub(crate) caller: &'a Account,
     /// The caller's network address, for the audit log.
     pub(crate) source: &'a str,
+    /// Checks and commits the changes of a request. Without it, they go directly to `access`.
+    pub(crate) review: Option<&'a Review<'a>>,
 }
 
-impl ResourceOperations<'_> {
+impl<'a> ResourceOperations<'a> {
+    pub(crate) fn new(call: &'a Call<'_>, kind: &'a DynResourceKind) -> Self {
+        let (caller, source) = (call.caller.account(), call.caller.source());
+        ResourceOperations { kind, access: &*call.deps.access, caller, source, review: Some(&call.review) }
+    }
+
     /// Returns all resources, sorted by name.
     pub(crate) fn list(&self) -> Result<Vec<ResourceView>, ResourceError> {
         self.require(self.kind.read_role)?;
@@ -134,8 +142,14 @@ impl ResourceOperations<'_> {
     }
 
     /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.
-    pub(crate) fn validate_put(&self, name: &str, body: Value, only_if: Condition) -> Result<(), ResourceError> {
-        self.require_format(self.prepare_put(name, body, only_if)?.put.content.format)
+    pub(crate) fn validate_put(
+        &self,
+        name: &str,
+        body: Value,
+        only_if: Condition,
+    ) -> Result<ManagedChange, ResourceError> {
+        let put = self.prepare_put(name, body, only_if)?.put;
+        self.require_format(put.content.format).map(|()| ManagedChange::PutResource(Box::new(put)))
     }
 
     /// Returns what [`Self::put`] would store, including the secrets that it would keep, and a warning about any others.
@@ -194,7 +208,12 @@ impl ResourceOperations<'_> {
         // A leader of an earlier release cannot decode the change, so the request would time out instead of failing.
         self.require_format(change.format_version())?;
         let (requested_by, source) = (self.caller.username.clone(), self.source.to_owned());
-        match self.access.change(AccessChangeRequest { requested_by, source, only_if, change }).await {
+        let request = AccessChangeRequest { requested_by, source, only_if, change };
+        let outcome = match self.review {
+            Some(review) => review.commit(request).await,
+            None => self.access.change(request).await,
+        };
+        match outcome {
             Ok(ClusterOutcome::Refused(refusal)) => Err(ResourceError::Refused(refusal)),
             Ok(_) => Ok(()),
             Err(_) => Err(ResourceError::NoQuorum),

@@ -6,7 +6,7 @@ mod parameters;
 pub(crate) mod sessions;
 pub(crate) mod subscriptions;
 
-use crate::call::Call;
+use crate::{call::Call, check::SEARCH_FORMAT};
 use actix_http::StatusCode;
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::StatusError;
@@ -14,8 +14,6 @@ use rollcall_http_gateway::error_response::Problem;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// All members can serve searches once the cluster has adopted this format.
-const SEARCH_FORMAT: u8 = 8;
 /// Includes the wait for earlier searches.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -5,6 +5,7 @@ use crate::{
     call::Call,
     json_body::problem_response,
     path::{PREFIX, Route},
+    review::Review,
 };
 use actix_http::{
     Method, Request,
@@ -120,8 +121,12 @@ impl<'a> Context<'a> {
         if self.call.caller.account().role < route.required_role(&method)? {
             return Err(Problem::ROLE_TOO_LOW.into());
         }
-        let call =
-            Call { caller: self.call.caller.clone(), query: request.uri().query().map(str::to_owned), ..self.call };
+        let call = Call {
+            caller: self.call.caller.clone(),
+            query: request.uri().query().map(str::to_owned),
+            review: Review::new(self.call.worker),
+            ..self.call
+        };
         let response = Box::pin(call.dispatch(&mut request, method, endpoint)).await;
         let response = response.unwrap_or_else(|problem| problem_response(&request, problem));
         if response.status().is_success() {

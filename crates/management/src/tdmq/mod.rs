@@ -20,7 +20,7 @@ mod signature;
 mod topics;
 mod users;
 
-use crate::{call::Call, caller::Caller};
+use crate::{call::Call, caller::Caller, review::Review};
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use context::Context;
@@ -83,6 +83,7 @@ async fn run(thread: &WorkerThread, request: &mut Request) -> ActionResult {
         caller,
         received_at: tokio::time::Instant::now(),
         query: None,
+        review: Review::new(worker),
     })?;
     actions::run(&context, action, Parameters::parse(&body)?).await
 }

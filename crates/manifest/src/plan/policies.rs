@@ -9,9 +9,7 @@ use crate::{
     snapshot::{Snapshot, policy_fields, target},
 };
 use rollcall_api_model::{GivenPolicy, ManifestEntry, ManifestPlan};
-use rollcall_cluster::{
-    MOSQUITTO_VARIABLE_HINT, POLICIES_MAX_FORMAT_7, Policy, PolicyError, PolicySet, unreachable_policies,
-};
+use rollcall_cluster::{MOSQUITTO_VARIABLE_HINT, POLICIES_MAX_FORMAT_7, Policy, PolicyError, PolicySet};
 use rollcall_resources::{InvalidResource, decode_json};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +31,7 @@ pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, report: &mut Mani
         report.errors.push(error);
         return None;
     }
-    warn(&list, section, report);
+    warn_of_unlisted_default(&list, section, report);
     if list == snapshot.policies {
         return None;
     }
@@ -76,20 +74,12 @@ fn merge(policies: Vec<Policy>, stored: &[Policy], section: &Section<'_>) -> Vec
     list
 }
 
-fn warn(list: &[Policy], section: &Section<'_>, report: &mut ManifestPlan) {
+fn warn_of_unlisted_default(list: &[Policy], section: &Section<'_>, report: &mut ManifestPlan) {
     let default = Policy::default_policy();
     if !section.lists(&default.name) && list.contains(&default) {
         let message =
             "it is not in the file, but stays and allows all that no earlier policy denies; --prune deletes it";
         report.warnings.push(finding(POLICIES, &default.name, "", message));
-    }
-    for policy in unreachable_policies(list) {
-        let message = format!("unreachable, because it comes after {}", policy.shadowed_by.join(", "));
-        report.warnings.push(finding(POLICIES, &policy.name, "", message));
-    }
-    for policy in list.iter().filter(|policy| policy.resources.iter().any(|topic| topic.starts_with("$share/"))) {
-        let message = "subscriptions are checked without their $share/GROUP/ prefix";
-        report.warnings.push(finding(POLICIES, &policy.name, "resources", message));
     }
 }
 

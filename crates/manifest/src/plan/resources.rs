@@ -13,8 +13,7 @@ use crate::{
 use rollcall_api_model::{GivenManifest, ManifestEntry, ManifestPlan};
 use rollcall_cluster::{RESOURCE_USES_MAX, ResourceChange, ResourceContent, ResourceKey, ResourcePut, Resources};
 use rollcall_resources::{
-    AlertMuteKind, DynResourceKind, InvalidResource, RESOURCE_KINDS, ResourceKind as _, ResourceSnapshot,
-    validate_resource_name,
+    AlertMuteKind, DynResourceKind, InvalidResource, RESOURCE_KINDS, ResourceKind as _, validate_resource_name,
 };
 use rollcall_types::ClusterTime;
 use serde_json::Value;
@@ -58,7 +57,7 @@ pub(super) fn plan(snapshot: &Snapshot, given: &GivenManifest, report: &mut Mani
     }
     planner.delete_blocking_mutes();
     planner.check_references();
-    planner.check_limits_and_warn();
+    planner.check_limits();
     planner.planned
 }
 
@@ -148,19 +147,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn check_limits_and_warn(&mut self) {
+    fn check_limits(&mut self) {
         let result = &self.planned.result;
-        let compiled = ResourceSnapshot::new(result.clone());
         for kind in RESOURCE_KINDS {
             let limit = self.snapshot.resources.count(kind.path).max(kind.count_max as usize);
             self.report.errors.extend(over_limit(kind.path, result.count(kind.path), limit));
-        }
-        // Warnings relate resources to each other, so they would be wrong while some are missing.
-        for key in self.valid.keys().filter(|_| self.report.errors.is_empty()) {
-            let Some((kind, stored)) = DynResourceKind::find(&key.kind).zip(result.get(key)) else { continue };
-            for warning in (kind.warnings)(&key.name, &stored.content.body, &compiled) {
-                self.report.warnings.push(finding(kind.path, &key.name, &warning.field, warning.message));
-            }
         }
     }
 }

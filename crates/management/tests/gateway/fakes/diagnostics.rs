@@ -86,7 +86,7 @@ impl Diagnostics for Fake {
     }
 
     async fn policy_impact(&self, _: ProposedPolicies) -> ClusterPolicyImpact {
-        ClusterPolicyImpact::default()
+        ClusterPolicyImpact { is_complete: true, ..ClusterPolicyImpact::default() }
     }
 
     async fn topic_counts(&self) -> ClusterTopicCounts {

@@ -59,7 +59,10 @@ fn a_policy_set_is_validated_as_a_whole_and_replaced_only_on_request() {
         ("b", true, false, "replaced"),
     ] {
         let body = json!({"prefix": "m-", "policies": [policy("m-1", topic)], "replace": replace, "dry_run": dry_run});
-        assert_eq!(post(&mut connection, "policies", &body), (200, json!({"result": result, "place": 0})));
+        let (status, mut response) = post(&mut connection, "policies", &body);
+        let code = response.as_object_mut().unwrap().remove("findings").map(|all| all[0]["code"].clone());
+        assert_eq!(code, replace.then(|| json!("deny_narrowed")));
+        assert_eq!((status, response), (200, json!({"result": result, "place": 0})));
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod clients;
 mod connector_settings;
 pub(crate) mod console;
 mod diagnostics;
+mod dry_runs;
 mod fleets;
 mod imports;
 mod live_streams;

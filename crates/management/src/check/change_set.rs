@@ -1,0 +1,158 @@
+//! The settings before and after a change, however it was requested.
+
+use rollcall_cluster::{
+    BlockRule, CertificateState, ClusterState, ManagedChange, Policy, PolicyChange, PolicyImport, PolicyImportResult,
+    PolicySet, ResourceChange, ResourceKey, Resources, Role, UserChange,
+};
+use rollcall_types::ClusterTime;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(crate) struct Versions<T> {
+    pub(super) before: T,
+    pub(super) after: T,
+}
+
+#[derive(Default)]
+pub(crate) struct ChangeSet {
+    pub(super) format: u8,
+    /// As in [`ClusterState::stored_policies`].
+    pub(super) policies: Option<Versions<Vec<Policy>>>,
+    pub(super) deleted_users: BTreeSet<String>,
+    /// A new user has no earlier role.
+    pub(super) roles: BTreeMap<String, (Option<Role>, Role)>,
+    pub(super) block_rule: Versions<Option<BlockRule>>,
+    pub(super) trust: Option<TrustChange>,
+    pub(super) resources: Versions<Resources>,
+    /// The resources that the request writes or deletes, even if they stay the same.
+    pub(super) resource_keys: BTreeSet<ResourceKey>,
+}
+
+/// An authority or certificate that becomes or stops being active.
+pub(super) struct TrustChange {
+    pub(super) section: &'static str,
+    pub(super) id: String,
+    pub(super) is_active: bool,
+}
+
+impl ChangeSet {
+    pub(crate) fn new(state: &ClusterState) -> Self {
+        let resources = Versions { before: state.resources().clone(), after: state.resources().clone() };
+        ChangeSet { format: state.format_version_in_use(), resources, ..ChangeSet::default() }
+    }
+
+    /// Returns `None` for a kind of change that has no findings. The match is exhaustive, so that no new kind is missed.
+    pub(crate) fn of(state: &ClusterState, change: &ManagedChange) -> Option<Self> {
+        use ManagedChange as Change;
+        let mut set = ChangeSet::new(state);
+        let block_rule = |name: &str| state.access().block_rules().get(name).cloned();
+        match change {
+            Change::PutUser(user) => set.set_user(state, &user.username, Some(user.role)),
+            Change::SetUserRole { username, role } => set.set_user(state, username, Some(*role)),
+            Change::DeleteUser { username } => set.set_user(state, username, None),
+            Change::DeleteUsers(names) => names.iter().for_each(|name| set.set_user(state, name, None)),
+            Change::ChangeUsers(batch) => batch.0.iter().for_each(|(_, change)| match change {
+                UserChange::Put(user, _) => set.set_user(state, &user.username, Some(user.role)),
+                UserChange::Delete(name) => set.set_user(state, name, None),
+            }),
+            Change::PutPolicy(policy) => {
+                let policies = vec![(**policy).clone()];
+                set.edit_policies(state, &PolicyChange::Set(PolicySet { policies, position: None }));
+            }
+            Change::SetPolicies(policies) => set.edit_policies(state, &PolicyChange::Set(policies.clone())),
+            Change::DeletePolicy { name } => set.edit_policies(state, &PolicyChange::Delete { name: name.clone() }),
+            Change::MovePolicy { name, to } => {
+                set.edit_policies(state, &PolicyChange::Move { name: name.clone(), to: *to });
+            }
+            Change::ImportPolicies(import) => set.import_policies(state, import),
+            Change::ReplacePolicies(policies) => set.replace_policies(state, Some(policies)),
+            Change::PutBlockRule(rule) => {
+                set.block_rule = Versions { before: block_rule(&rule.name), after: Some((**rule).clone()) };
+            }
+            Change::DeleteBlockRule { name } => set.block_rule.before = block_rule(name),
+            Change::PutResource(put) => set.change_resource(ResourceChange::Put((**put).clone())),
+            Change::DeleteResource(key) => set.change_resource(ResourceChange::Delete(key.clone())),
+            Change::ChangeResources(batch) => batch.0.iter().for_each(|(_, one)| set.change_resource(one.clone())),
+            Change::SetAuthorityActive { id, active } => set.set_authority(state, id, *active),
+            Change::DeleteAuthority { id } => set.set_authority(state, id, false),
+            Change::SetCertificateState { id, state: new } => {
+                set.set_certificate(state, id, *new == CertificateState::Active);
+            }
+            Change::DeleteCertificate { id } => set.set_certificate(state, id, false),
+            // These affect only the credentials or the node that they name.
+            Change::SetUserPassword { .. }
+            | Change::SetScramKeys { .. }
+            | Change::ImportUsers(_)
+            | Change::AddToken(_)
+            | Change::DeleteToken { .. }
+            | Change::RegisterAuthority { .. }
+            | Change::RegisterCertificate { .. }
+            | Change::Leave { .. }
+            | Change::Drain { .. }
+            | Change::Note { .. } => return None,
+        }
+        Some(set)
+    }
+
+    /// Deletes the user if `role` is `None`.
+    pub(crate) fn set_user(&mut self, state: &ClusterState, name: &str, role: Option<Role>) {
+        match (state.user(name).map(|user| user.role), role) {
+            (before, Some(after)) if before.unwrap_or(Role::Client) != after => {
+                self.roles.insert(name.to_owned(), (before, after));
+            }
+            (Some(_), None) => _ = self.deleted_users.insert(name.to_owned()),
+            _ => {}
+        }
+    }
+
+    /// Checks the stored list if `list` is `None`.
+    pub(crate) fn replace_policies(&mut self, state: &ClusterState, list: Option<&[Policy]>) {
+        let before = state.stored_policies().to_vec();
+        let after = list.map_or_else(|| before.clone(), |list| [list, &[Policy::end_of_list()]].concat());
+        self.policies = Some(Versions { before, after });
+    }
+
+    pub(crate) fn change_resource(&mut self, change: ResourceChange) {
+        self.include_resource(match &change {
+            ResourceChange::Put(put) => put.key.clone(),
+            ResourceChange::Delete(key) => key.clone(),
+        });
+        self.resources.after.apply(change, ClusterTime(0));
+    }
+
+    pub(crate) fn include_resource(&mut self, key: ResourceKey) {
+        self.resource_keys.insert(key);
+    }
+
+    fn edit_policies(&mut self, state: &ClusterState, change: &PolicyChange) {
+        let after = state.policies_after(change).ok();
+        self.policies = after.map(|after| Versions { before: state.stored_policies().to_vec(), after });
+    }
+
+    fn import_policies(&mut self, state: &ClusterState, import: &PolicyImport) {
+        let Ok(plan) = state.plan_policy_import(import) else { return };
+        let is_stored = matches!(plan.result, PolicyImportResult::Created | PolicyImportResult::Replaced);
+        let mut list = in_effect(state.stored_policies());
+        list.retain(|policy| !policy.name.starts_with(&import.prefix));
+        let position = plan.position.min(list.len());
+        list.splice(position..position, import.policies.iter().cloned());
+        self.replace_policies(state, is_stored.then_some(&list[..]));
+    }
+
+    fn set_authority(&mut self, state: &ClusterState, id: &str, is_active: bool) {
+        let differs = state.access().authorities().get(id).is_some_and(|stored| stored.active != is_active);
+        self.trust = differs.then(|| TrustChange { section: "certificate-authorities", id: id.to_owned(), is_active });
+    }
+
+    fn set_certificate(&mut self, state: &ClusterState, id: &str, is_active: bool) {
+        let stored = state.access().certificates().get(id);
+        let differs = stored.is_some_and(|stored| (stored.state == CertificateState::Active) != is_active);
+        self.trust = differs.then(|| TrustChange { section: "certificates", id: id.to_owned(), is_active });
+    }
+}
+
+/// Returns a stored list without its end marker. A list without even that marker implies the default policy.
+pub(super) fn in_effect(stored: &[Policy]) -> Vec<Policy> {
+    let named = stored.iter().filter(|policy| !policy.name.is_empty()).cloned();
+    named.chain(stored.is_empty().then(Policy::default_policy)).collect()
+}

@@ -1,0 +1,220 @@
+//! Counts the connections, subscriptions and sessions that a change cuts off or deletes.
+
+use super::{ChangeSet, Live, QUOTED_MAX, access::BLOCK_RULES, devices::literal_prefix, not_checked, quoted};
+use rollcall_api_model::ChangeFinding;
+use rollcall_cluster::{BlockKind, CompiledBlockRules, ProposedPolicies, Role};
+use rollcall_contracts::{
+    Account, ClusterPolicyImpact, PermissionRequest, Role as AccountRole, SessionSearch, SubscriptionSearch,
+};
+use rollcall_manifest::{POLICIES, USERS};
+use rollcall_presence::{ClientFilter, ClientSearch, FoundClient};
+use rollcall_search::{SearchPage, SearchText, Window};
+use rollcall_types::{ClientId, ClusterTime};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+};
+use tokio::time::timeout_at;
+
+/// All members can serve searches once the cluster has adopted this format.
+pub(crate) const SEARCH_FORMAT: u8 = 8;
+/// A search reads all records for each page, so the pages are large.
+const PAGE_ROWS: u16 = 5_000;
+const DISCONNECTED: &str = "clients_disconnected";
+
+#[derive(Default)]
+struct Tally {
+    count: u64,
+    examples: Vec<String>,
+}
+
+impl Tally {
+    fn add(&mut self, client_id: &ClientId) {
+        self.count += 1;
+        self.examples.extend((self.examples.len() <= QUOTED_MAX).then(|| client_id.as_str().to_owned()));
+    }
+
+    fn disconnected(&self, section: &str, name: &str) -> Option<ChangeFinding> {
+        let message = format!("clients that are disconnected: {} ({})", self.count, quoted(&self.examples));
+        (self.count > 0).then(|| ChangeFinding::warning(DISCONNECTED, section, name, message))
+    }
+}
+
+pub(super) async fn of_policies(live: &Live, changes: &ChangeSet) -> (ClusterPolicyImpact, Vec<ChangeFinding>) {
+    let Some(policies) = &changes.policies else { return Default::default() };
+    let proposed = ProposedPolicies::new(&policies.before, policies.after.clone());
+    let impact = timeout_at(live.deadline, live.deps.diagnostics.policy_impact(proposed)).await.unwrap_or_default();
+    let total = &impact.total;
+    let losses = [
+        (DISCONNECTED, "clients that may no longer connect", total.clients_losing_connect),
+        ("publishes_denied", "clients that lose a permission to publish (at least)", total.clients_losing_publish),
+        ("subscriptions_suspended", "subscriptions suspended", total.subscriptions_suspended),
+        (
+            "subscriptions_removed",
+            "subscriptions removed permanently (the cluster has not adopted format 8)",
+            total.subscriptions_removed,
+        ),
+    ];
+    let mut findings = Vec::new();
+    for (code, label, count) in losses.into_iter().filter(|(.., count)| *count > 0) {
+        findings.push(ChangeFinding::warning(code, POLICIES, "", format!("{label}: {count}")));
+    }
+    if total.subscriptions_resumed > 0 {
+        let message = format!("subscriptions resumed: {}", total.subscriptions_resumed);
+        findings.push(ChangeFinding::note("subscriptions_resumed", POLICIES, "", message));
+    }
+    if !impact.is_complete && policies.before != policies.after {
+        findings.push(not_checked(POLICIES, "", "the clients"));
+    }
+    (impact, findings)
+}
+
+pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
+    let names = &changes.deleted_users;
+    let Some(first) = names.first() else { return Vec::new() };
+    let only = (names.len() == 1).then_some(first.as_str());
+    let mut sessions = BTreeMap::<&String, (Tally, u64)>::new();
+    let search = SessionSearch { text: SearchText::new(only.unwrap_or_default()), ..SessionSearch::default() };
+    let page = |window| live.deps.diagnostics.search_sessions(search.clone(), window);
+    let all_sessions = visit_pages(live, changes, page, |session| {
+        if let Some(name) = names.get(&*session.username) {
+            let (tally, queued) = sessions.entry(name).or_default();
+            tally.add(&session.client_id);
+            *queued += u64::from(session.queued_messages);
+        }
+    })
+    .await;
+    let mut online = BTreeMap::<&String, Tally>::new();
+    let filter = ClientFilter { username: only.map(str::to_owned), online: Some(true), ..ClientFilter::default() };
+    let all_clients = visit_clients(live, changes, filter, |FoundClient { summary, .. }| {
+        if let Some(name) = names.get(&*summary.username) {
+            online.entry(name).or_default().add(&summary.client_id);
+        }
+    })
+    .await;
+    let mut findings = Vec::new();
+    findings
+        .extend(all_sessions.and(all_clients).is_none().then(|| not_checked(USERS, "", "the clients and sessions")));
+    for (name, (Tally { count, examples }, queued)) in sessions {
+        let message =
+            format!("sessions that are deleted: {count} ({}); their queued messages: {queued}", quoted(examples));
+        findings.push(ChangeFinding::warning("sessions_deleted", USERS, name, message));
+    }
+    findings.extend(online.iter().filter_map(|(name, tally)| tally.disconnected(USERS, name)));
+    findings
+}
+
+pub(super) async fn of_block_rule(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
+    let Some(rule) = &changes.block_rule.after else { return Vec::new() };
+    let (mut filter, prefix) = (ClientFilter::default(), literal_prefix(&rule.include).to_owned());
+    match rule.kind {
+        BlockKind::ClientId => filter.prefix = prefix,
+        BlockKind::Username if prefix == rule.include => filter.username = Some(prefix),
+        BlockKind::Username | BlockKind::Address => {}
+    }
+    let (compiled, mut online, mut offline) = (CompiledBlockRules::new([rule]), Tally::default(), Tally::default());
+    let all = visit_clients(live, changes, filter, |FoundClient { summary, address }| {
+        let ip = ip_of(&address);
+        if compiled
+            .find_blocking_rule(Some(summary.client_id.as_str()), &summary.username, ip, ClusterTime(0))
+            .is_some()
+        {
+            let tally = if summary.node.is_some() { &mut online } else { &mut offline };
+            tally.add(&summary.client_id);
+        }
+    })
+    .await;
+    let incomplete = all.is_none().then(|| not_checked(BLOCK_RULES, &rule.name, "the clients"));
+    let message =
+        format!("offline clients that cannot connect again: {} ({})", offline.count, quoted(&offline.examples));
+    let locked_out =
+        (offline.count > 0).then(|| ChangeFinding::warning("clients_locked_out", BLOCK_RULES, &rule.name, message));
+    [online.disconnected(BLOCK_RULES, &rule.name), locked_out, incomplete].into_iter().flatten().collect()
+}
+
+/// The default policy denies the broker's own topics to the role `client`.
+pub(super) async fn of_demoted_users(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
+    let mut findings = Vec::new();
+    for (name, (_, role)) in &changes.roles {
+        if *role == Role::Client {
+            findings.extend(match count_suspended(live, changes, name).await {
+                Some(0) => None,
+                Some(count) => Some(ChangeFinding::warning(
+                    "subscriptions_suspended",
+                    USERS,
+                    name,
+                    format!("subscriptions suspended: {count}"),
+                )),
+                None => Some(not_checked(USERS, name, "its subscriptions")),
+            });
+        }
+    }
+    findings
+}
+
+async fn count_suspended(live: &Live, changes: &ChangeSet, username: &str) -> Option<u64> {
+    let mut addresses = BTreeMap::<ClientId, IpAddr>::new();
+    let filter = ClientFilter { username: Some(username.to_owned()), ..ClientFilter::default() };
+    visit_clients(live, changes, filter, |FoundClient { summary, address }| {
+        addresses.insert(summary.client_id, ip_of(&address));
+    })
+    .await?;
+    let [before, after] = [AccountRole::Viewer, AccountRole::Client].map(|role| Account::new(username, role));
+    let (mut count, mut next) = (0_u64, None);
+    let _slot = live.query(live.search_slots.acquire()).await?;
+    loop {
+        let search = SubscriptionSearch { text: SearchText::new("$"), ..SubscriptionSearch::default() };
+        let window = Window::new(false, next, PAGE_ROWS);
+        let found = live.query(live.deps.diagnostics.search_subscriptions(search, window)).await?;
+        for row in &found.page.rows {
+            let Some(ip) = addresses.get(&row.client_id) else { continue };
+            let request = PermissionRequest {
+                qos: row.qos,
+                ..PermissionRequest::subscribe(row.client_id.as_str(), &row.filter, *ip)
+            };
+            let admission = &live.deps.admission;
+            count += u64::from(
+                admission.is_action_allowed(&before, &request) && !admission.is_action_allowed(&after, &request),
+            );
+        }
+        next = found.page.next;
+        if next.is_none() {
+            return found.unresponsive_nodes.is_empty().then_some(count);
+        }
+    }
+}
+
+fn ip_of(address: &str) -> IpAddr {
+    address.parse().map_or(Ipv4Addr::UNSPECIFIED.into(), |address: SocketAddr| address.ip())
+}
+
+async fn visit_clients(
+    live: &Live,
+    changes: &ChangeSet,
+    filter: ClientFilter,
+    visit: impl FnMut(FoundClient),
+) -> Option<()> {
+    let search = ClientSearch { filter, ..ClientSearch::default() };
+    visit_pages(live, changes, |window| live.deps.queries.search_clients(search.clone(), window), visit).await
+}
+
+/// Returns `None` if some rows were not visited.
+async fn visit_pages<R, E, F: Future<Output = Result<SearchPage<R>, E>>>(
+    live: &Live,
+    changes: &ChangeSet,
+    search: impl Fn(Window) -> F,
+    mut visit: impl FnMut(R),
+) -> Option<()> {
+    if changes.format < SEARCH_FORMAT {
+        return None;
+    }
+    let (_slot, mut after) = (live.query(live.search_slots.acquire()).await?, None);
+    loop {
+        let page = live.query(search(Window::new(false, after, PAGE_ROWS))).await?;
+        page.rows.into_iter().for_each(&mut visit);
+        after = page.next;
+        if after.is_none() {
+            return Some(());
+        }
+    }
+}

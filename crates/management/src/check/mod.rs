@@ -1,0 +1,112 @@
+//! The check of every change: what it opens, cuts off or deletes, and what in it does not match.
+//!
+//! Each request is first reduced to a [`ChangeSet`], so the findings do not depend on the endpoint. The check never
+//! rejects a change. It reports what it could not count in time.
+
+mod access;
+mod change_set;
+mod clients;
+pub(crate) mod devices;
+pub(crate) mod header;
+mod openings;
+pub(crate) mod patterns;
+pub(crate) mod resources;
+
+pub(crate) use change_set::ChangeSet;
+pub(crate) use clients::SEARCH_FORMAT;
+
+use rollcall_api_model::ChangeFinding;
+use rollcall_contracts::ClusterPolicyImpact;
+use rollcall_http_gateway::{Dependencies, data_plane::worker::Worker};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::Semaphore,
+    task::{JoinSet, spawn_blocking},
+    time::{Instant, timeout_at},
+};
+
+/// How long counting may delay a change, which can be the urgent response to an outage.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than the nodes' own limit for counting clients, and shorter than a command's timeout.
+pub(crate) const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(7);
+/// The number of resources, users or partitions that are queried at once.
+const QUERIES_IN_FLIGHT_MAX: usize = 8;
+/// A message quotes at most this many items of a list.
+const QUOTED_MAX: usize = 5;
+
+#[derive(Clone, Default)]
+pub(crate) struct Report {
+    /// Warnings come first.
+    pub(crate) findings: Vec<ChangeFinding>,
+    pub(crate) policy_impact: ClusterPolicyImpact,
+}
+
+/// The running cluster, and the time left to query it.
+struct Live {
+    deps: Dependencies,
+    search_slots: Arc<Semaphore>,
+    deadline: Instant,
+}
+
+impl Live {
+    /// Returns `None` if the query fails or the time is up.
+    async fn query<T, E>(&self, query: impl Future<Output = Result<T, E>>) -> Option<T> {
+        // A local query may never wait, and would then not notice the deadline.
+        if Instant::now() >= self.deadline {
+            return None;
+        }
+        timeout_at(self.deadline, query).await.ok()?.ok()
+    }
+}
+
+/// Runs on the node's runtime, because the caller's thread also answers probes.
+pub(crate) async fn run(worker: &Worker, changes: ChangeSet, timeout: Duration) -> Report {
+    let (deps, search_slots) = (worker.deps.clone(), worker.search_slots.clone());
+    let live = Live { deps, search_slots, deadline: Instant::now() + timeout };
+    let mut task = JoinSet::new();
+    task.spawn_on(report(live, Arc::new(changes)), &worker.deps.runtime);
+    match task.join_next().await {
+        Some(Ok(Some(report))) => report,
+        _ => Report { findings: vec![not_checked("", "", "the change")], ..Report::default() },
+    }
+}
+
+async fn report(live: Live, changes: Arc<ChangeSet>) -> Option<Report> {
+    let settings = Arc::clone(&changes);
+    let (of_settings, (policy_impact, of_policies), of_users, of_roles, of_blocks, of_deletions, of_selectors) = tokio::join!(
+        spawn_blocking(move || of_settings(&settings)),
+        clients::of_policies(&live, &changes),
+        clients::of_deleted_users(&live, &changes),
+        clients::of_demoted_users(&live, &changes),
+        clients::of_block_rule(&live, &changes),
+        resources::of_deletions(&live, &changes),
+        devices::of_selectors(&live, &changes),
+    );
+    let mut findings =
+        [of_policies, of_users, of_roles, of_blocks, of_deletions, of_settings.ok()?, of_selectors].concat();
+    findings.sort_by_key(|finding| !finding.is_warning());
+    Some(Report { findings, policy_impact })
+}
+
+/// Returns the findings that follow from the settings alone.
+fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
+    let mut findings = access::of(changes);
+    if let Some(policies) = &changes.policies {
+        let [before, after] = [&policies.before, &policies.after].map(|stored| change_set::in_effect(stored));
+        findings.extend(openings::of(&before, &after));
+        findings.extend(patterns::of_policies(&after));
+    }
+    findings.extend(resources::of_settings(changes));
+    findings
+}
+
+fn not_checked(section: &str, name: &str, what: &str) -> ChangeFinding {
+    let message = format!("{what} could not be checked completely, so findings may be missing and counts too low");
+    ChangeFinding::warning("not_checked", section, name, message)
+}
+
+fn quoted(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let mut items = items.into_iter().map(|item| format!("{:?}", item.as_ref()));
+    let first: Vec<_> = items.by_ref().take(QUOTED_MAX).collect();
+    first.join(", ") + if items.next().is_some() { ", ..." } else { "" }
+}

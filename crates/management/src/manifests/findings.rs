@@ -1,0 +1,52 @@
+//! Checks all changes of a plan together.
+
+use crate::{
+    call::Call,
+    check::{self, ChangeSet, resources::RECORDS_DISCARDED},
+};
+use rollcall_api_model::{ChangeAction, GivenManifest};
+use rollcall_cluster::{ClusterState, ResourceKey, Role};
+use rollcall_http_gateway::error_response::Problem;
+use rollcall_manifest::{POLICIES, Plan, USERS};
+use serde::Deserialize as _;
+use std::time::Duration;
+
+pub(super) async fn check(
+    call: &Call<'_>,
+    plan: &Plan,
+    given: &GivenManifest,
+    timeout: Duration,
+) -> Result<(), Problem> {
+    // Findings relate entries to each other, so they would be wrong while some are invalid.
+    if plan.report.errors.is_empty() {
+        let changes = call.read_state(|state| change_set(state, plan, given))?;
+        let mut report = check::run(call.worker, changes, timeout).await;
+        // Otherwise a sink is deleted only after it has delivered its records.
+        report.findings.retain(|finding| given.discard_records || finding.code != RECORDS_DISCARDED);
+        call.review.set_report(report);
+    }
+    Ok(())
+}
+
+fn change_set(state: &ClusterState, plan: &Plan, given: &GivenManifest) -> ChangeSet {
+    let (mut set, mut has_policies) = (ChangeSet::new(state), plan.policies.is_some());
+    for entry in &given.manifest.entries {
+        match entry.section.as_str() {
+            POLICIES => has_policies = true,
+            USERS => {
+                let role = entry.fields.get("role").and_then(|role| Role::deserialize(role).ok());
+                set.set_user(state, &entry.name, Some(role.unwrap_or_default()));
+            }
+            kind => set.include_resource(ResourceKey::new(kind, &entry.name)),
+        }
+    }
+    if has_policies {
+        set.replace_policies(state, plan.policies.as_ref().map(|(_, list)| &list[..]));
+    }
+    for (_, change) in plan.batches.iter().chain([&plan.sink_removal]).flat_map(|batch| &batch.0) {
+        set.change_resource(change.clone());
+    }
+    let deleted = plan.report.changes.iter().filter(|change| change.action == ChangeAction::Delete);
+    deleted.filter(|one| one.target.section == USERS).for_each(|user| set.set_user(state, &user.target.name, None));
+    set
+}
