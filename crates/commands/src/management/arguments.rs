@@ -1,6 +1,9 @@
 //! The options of the management subcommands.
 
-use super::search_options::{ClientSearchOptions, SessionSearchOptions};
+use super::{
+    findings::Change,
+    search_options::{ClientSearchOptions, SessionSearchOptions},
+};
 use crate::context::HttpLoginArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_api_model::Role;
@@ -230,9 +233,9 @@ pub enum UsersCommand {
     /// Add a user.
     Add(UserAddArguments),
     /// Change a user's role; the password is unchanged.
-    Role(UserRoleArguments),
+    Role(Change<UserRoleArguments>),
     /// Remove a user; its connections are closed on all nodes.
-    Remove(NamedArguments),
+    Remove(Change<NamedArguments>),
     /// Change a user's password.
     Password(UserPasswordArguments),
 }
@@ -358,7 +361,7 @@ pub struct PolicySetArguments {
     /// Put the file's policies together at this position, from 0.
     #[arg(long, value_name = "PLACE")]
     pub(crate) place: Option<u32>,
-    /// Change nothing; count the affected clients and list unreachable policies.
+    /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
@@ -370,7 +373,7 @@ pub struct PolicyRemoveArguments {
     /// The policy's name.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// Change nothing; count the affected clients and list unreachable policies.
+    /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
@@ -385,7 +388,7 @@ pub struct PolicyPlaceArguments {
     /// New position, from 0; a position past the end moves the policy to the end.
     #[arg(value_name = "PLACE")]
     pub(crate) place: u32,
-    /// Change nothing; count the affected clients and list unreachable policies.
+    /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]

@@ -3,6 +3,7 @@
 use super::{
     Api, Method,
     arguments::{ListArguments, ManagementArguments},
+    findings::{Change, dry_run_delete, dry_run_put},
     history::parse_duration_ms,
     received::Received,
     table::{cells, table, time},
@@ -23,9 +24,9 @@ pub enum BlockRulesCommand {
     /// List the block rules that have not expired.
     List(ListArguments),
     /// Block client ids, users or addresses; matching clients are disconnected.
-    Add(AddArguments),
+    Add(Change<AddArguments>),
     /// Remove a block rule.
-    Remove(RuleArguments),
+    Remove(Change<RuleArguments>),
 }
 
 #[derive(Args, Debug)]
@@ -72,7 +73,8 @@ pub fn run(command: &BlockRulesCommand) -> Result<(), Failure> {
             output::print(table(&HEADER, &list.body.block_rules, row))
         }
         BlockRulesCommand::Add(arguments) => add(arguments),
-        BlockRulesCommand::Remove(RuleArguments { name, api }) => {
+        BlockRulesCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
+        BlockRulesCommand::Remove(Change { of: RuleArguments { name, api }, .. }) => {
             Api::new(api)?.delete(&path(name))?;
             let sentence = format!("block rule {} is removed", printable(name));
             output::print_result(api.json, &json!({ "name": name, "removed": true }), sentence)
@@ -88,7 +90,7 @@ fn path(name: &str) -> String {
     format!("block-rules/{}", encode_segment(name))
 }
 
-fn add(arguments: &AddArguments) -> Result<(), Failure> {
+fn add(Change { of: arguments, dry_run }: &Change<AddArguments>) -> Result<(), Failure> {
     let RuleArguments { name, api } = &arguments.rule;
     let (kind, include) = match (&arguments.client_id, &arguments.username) {
         (Some(_), _) => (BlockKind::ClientId, &arguments.client_id),
@@ -105,7 +107,11 @@ fn add(arguments: &AddArguments) -> Result<(), Failure> {
         remark: arguments.remark.clone().unwrap_or_default()
     });
     // Replacing a rule would silently unblock the clients that it matches.
-    let sent = Api::new(api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
+    let only_new = [("If-None-Match", "*")];
+    if *dry_run {
+        return dry_run_put(api, &path(name), &only_new, &body.to_string());
+    }
+    let sent = Api::new(api)?.send(Method::Put, &path(name), &only_new, &body.to_string());
     let rule = sent.map_err(|failure| match failure.messages() {
         [why] if why.starts_with("412") => {
             Failure::new(format!("412: block rule {} already exists; remove it first", printable(name)))

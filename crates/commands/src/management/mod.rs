@@ -11,6 +11,7 @@ mod client_details;
 pub mod clients;
 mod dead_letters;
 pub mod devices;
+mod findings;
 pub mod fleets;
 pub mod history;
 pub mod import;
@@ -41,6 +42,7 @@ pub mod users;
 
 use crate::{config_file, port::Port, web_client};
 use arguments::{DrainArguments, ManagementArguments, NodesArguments};
+use findings::FindingLog;
 use received::Received;
 use rollcall_api_model::{Node, Nodes, ProblemSummary, Readiness};
 use rollcall_terminal::{failure::Failure, output};
@@ -177,6 +179,7 @@ struct Api {
     url: String,
     base: String,
     authorization: Option<String>,
+    findings: FindingLog,
 }
 
 impl Api {
@@ -207,7 +210,7 @@ impl Api {
             }
         };
         let (agent, url) = (agent(&url, ca_file.as_deref())?, url.trim_end_matches('/').to_owned());
-        Ok(Api { agent, base: format!("{url}/api/v1"), url, authorization })
+        Ok(Api { agent, base: format!("{url}/api/v1"), url, authorization, findings: FindingLog::default() })
     }
 
     /// Sends a GET request and returns the response body as a stream, without a size limit.
@@ -279,6 +282,7 @@ impl Api {
             ))
         };
         let mut response = answer.map_err(failed)?;
+        self.findings.receive(response.headers());
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
         if response.status().is_success() {
             return Ok(body);

@@ -6,11 +6,13 @@ use super::{
         ExplainAction, ListArguments, NamedArguments, PoliciesCommand, PolicyExplainArguments, PolicyPlaceArguments,
         PolicyRemoveArguments, PolicySetArguments,
     },
-    json_file,
+    findings, json_file,
     policy_report::{self, CHANGES_PATH},
     received::Received,
 };
-use rollcall_api_model::{Action, Explained, GivenPlace, GivenPolicyChange, GivenQuestion, Policies, Policy};
+use rollcall_api_model::{
+    Action, Explained, GivenPlace, GivenPolicyChange, GivenQuestion, Policies, Policy, PolicyChangeResult,
+};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
@@ -58,8 +60,7 @@ fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
     let node = Api::new(api)?;
     node.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
     // A position past the end means last, so report where the policy is now.
-    let Policies { policies, unreachable } = node.read("policies").unwrap_or_default();
-    policy_report::warn(&unreachable);
+    let Policies { policies, .. } = node.read("policies").unwrap_or_default();
     let sentence = match policies.iter().position(|policy| policy.name == *name) {
         Some(at) => format!("{} is now at position {at} (0 is first, {} is last)", printable(name), policies.len() - 1),
         None => format!("{} is moved", printable(name)),
@@ -114,8 +115,11 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     if arguments.dry_run {
         return policy_report::dry_run(&arguments.api, &change);
     }
-    let is_stored = match api.send(Method::Post, CHANGES_PATH, &[], &change.to_string()) {
-        Ok(_) => true,
+    let is_stored = match api.quiet().send(Method::Post, CHANGES_PATH, &[], &change.to_string()) {
+        Ok(body) => {
+            findings::print(&serde_json::from_slice::<PolicyChangeResult>(&body).unwrap_or_default().findings);
+            true
+        }
         Err(failure) if arguments.place.is_none() && needs_separate_requests(&failure) => false,
         Err(failure) => return Err(failure),
     };
@@ -139,7 +143,6 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
             printable(second)
         ));
     }
-    policy_report::warn(&stored.unreachable);
     Ok(())
 }
 
@@ -156,13 +159,6 @@ fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
     for policy in policies {
         let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?.to_owned();
         check_keywords(&name, &policy)?;
-        let mut resources = policy["resources"].as_array().into_iter().flatten().filter_map(|topic| topic.as_str());
-        if resources.any(|topic| topic.starts_with("$share/")) {
-            output::print_stderr(format_args!(
-                "warning: {} has a resource that never matches; remove its prefix $share/GROUP/",
-                printable(&name)
-            ));
-        }
         let position = *positions.entry(name.clone()).or_insert(named.len());
         if let Some((_, earlier)) = named.get_mut(position) {
             output::print_stderr(format_args!("warning: the file repeats {}; the last one applies", printable(&name)));

@@ -1,6 +1,6 @@
 //! Prints the dry run of a policy change, and warnings about unreachable policies.
 
-use super::{Api, Method, arguments::ManagementArguments};
+use super::{Api, Method, arguments::ManagementArguments, findings};
 use rollcall_api_model::{PolicyChangeResult, PolicyImpact, UnreachablePolicy};
 use rollcall_terminal::{
     failure::Failure,
@@ -14,14 +14,19 @@ const LISTED_MAX: usize = 20;
 
 /// Sends a change that has `dry_run` set, and prints the result.
 pub(super) fn dry_run(arguments: &ManagementArguments, change: &Value) -> Result<(), Failure> {
-    let body = Api::new(arguments)?.send(Method::Post, CHANGES_PATH, &[], &change.to_string())?;
+    let body = Api::new(arguments)?.quiet().send(Method::Post, CHANGES_PATH, &[], &change.to_string())?;
     if arguments.json {
         return output::json(String::from_utf8_lossy(&body));
     }
-    let Ok(PolicyChangeResult { order, unreachable, impact: Some(impact), .. }) = serde_json::from_slice(&body) else {
+    let Ok(PolicyChangeResult { order, unreachable, findings, impact: Some(impact), .. }) =
+        serde_json::from_slice(&body)
+    else {
         return Err(Failure::new("the response is not the result of a dry run"));
     };
-    output::print(describe(&order, &unreachable, &impact))
+    // Scripts read this summary, so it stays complete although the findings repeat parts of it.
+    output::print(describe(&order, &unreachable, &impact))?;
+    findings::print(&findings);
+    Ok(())
 }
 
 pub(super) fn warn(unreachable: &[UnreachablePolicy]) {

@@ -3,6 +3,7 @@
 use super::{
     Api, Method,
     arguments::{ListArguments, ManagementArguments},
+    findings::{Change, dry_run_delete, dry_run_put},
     json_file,
     received::Received,
     table::table,
@@ -29,9 +30,9 @@ pub enum ResourcesCommand {
     /// Print a resource as JSON, in the format that `put` accepts. Secrets are omitted.
     Get(ResourceArguments),
     /// Create or replace a resource from a JSON file.
-    Put(PutArguments),
+    Put(Change<PutArguments>),
     /// Delete a resource.
-    Delete(ResourceArguments),
+    Delete(Change<ResourceArguments>),
 }
 
 #[derive(Args, Debug)]
@@ -154,17 +155,25 @@ fn get(arguments: &ResourceArguments) -> Result<(), Failure> {
     }
 }
 
-fn put(PutArguments { resource, file }: &PutArguments) -> Result<(), Failure> {
+fn put(Change { of: PutArguments { resource, file }, dry_run }: &Change<PutArguments>) -> Result<(), Failure> {
     let (_, body) = json_file::read_with_text(file)?;
-    let stored = resource.of.connect()?.send(Method::Put, &resource.path(), &[], &body)?;
+    let api = resource.of.connect()?;
+    if *dry_run {
+        return dry_run_put(&resource.of.api, &resource.path(), &[], &body);
+    }
+    let stored = api.send(Method::Put, &resource.path(), &[], &body)?;
     let stored: Received<Resource> =
         serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
-    print_warnings(Some(&stored.body.name), &stored.body.warnings);
+    api.findings.print_rest(&resource.path(), &stored.body);
     resource.print_result(&stored.json, "stored")
 }
 
-fn delete(arguments: &ResourceArguments) -> Result<(), Failure> {
-    arguments.of.connect()?.delete(&arguments.path())?;
+fn delete(Change { of: arguments, dry_run }: &Change<ResourceArguments>) -> Result<(), Failure> {
+    let api = arguments.of.connect()?;
+    if *dry_run {
+        return dry_run_delete(&arguments.of.api, &arguments.path());
+    }
+    api.delete(&arguments.path())?;
     arguments.print_result(&json!({ "name": arguments.name, "deleted": true }), "deleted")
 }
 

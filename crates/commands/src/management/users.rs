@@ -6,6 +6,7 @@ use super::{
         NamedArguments, NewPasswordArguments, UserAddArguments, UserListArguments, UserPasswordArguments,
         UserRoleArguments, UsersCommand,
     },
+    findings::{Change, dry_run_delete, dry_run_put},
     listing::parameters,
     received::Received,
 };
@@ -15,18 +16,22 @@ use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
+use rollcall_text_files::{SecretFile, secret_warning};
 use serde_json::json;
-use std::io;
+use std::io::{self, BufRead as _, Read as _};
 
 /// The number of users per request.
 const PAGE_SIZE: u64 = 1000;
+/// Longer than any password that a node accepts.
+const PASSWORD_LINE_BYTES_MAX: u64 = 8 << 10;
 
 pub fn run(command: &UsersCommand) -> Result<(), Failure> {
     match command {
         UsersCommand::List(arguments) => list(arguments),
         UsersCommand::Add(arguments) => add(arguments),
         UsersCommand::Role(arguments) => change_role(arguments),
-        UsersCommand::Remove(arguments) => remove(arguments),
+        UsersCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
+        UsersCommand::Remove(change) => remove(&change.of),
         UsersCommand::Password(arguments) => change_password(arguments),
     }
 }
@@ -72,17 +77,20 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
         )),
         _ => failure,
     })?;
-    warn_if_weak(name, &password);
+    warn_about_password(name, &password);
     let added = json!({ "username": name, "role": role });
     output::print_result(arguments.api.json, &added, format_args!("{} is added with role {role}", printable(name)))
 }
 
-fn change_role(arguments: &UserRoleArguments) -> Result<(), Failure> {
+fn change_role(Change { of: arguments, dry_run }: &Change<UserRoleArguments>) -> Result<(), Failure> {
     let (name, role) = (&arguments.name, arguments.role.to_model());
     let (api, path) = (Api::new(&arguments.api)?, path(name));
     // Fail if the user does not exist: creating one would require a password.
     api.get(&path)?;
     let body = json!(GivenUser { role: Some(role), ..GivenUser::default() });
+    if *dry_run {
+        return dry_run_put(&arguments.api, &path, &[], &body.to_string());
+    }
     api.send(Method::Put, &path, &[("If-Match", "*")], &body.to_string())?;
     let changed = json!({ "username": name, "role": role });
     output::print_result(arguments.api.json, &changed, format_args!("{} has role {role}", printable(name)))
@@ -100,13 +108,16 @@ fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
     let body = json!(GivenPassword { password: password.clone(), reject_weak_password: false });
     let name = &arguments.name;
     Api::new(&arguments.api)?.send(Method::Put, &format!("{}/password", path(name)), &[], &body.to_string())?;
-    warn_if_weak(name, &password);
+    warn_about_password(name, &password);
     let changed = json!({ "username": name, "password_changed": true });
     output::print_result(arguments.api.json, &changed, format_args!("changed the password of {}", printable(name)))
 }
 
 /// Only a warning, because scripts set the passwords that deployed devices already have.
-fn warn_if_weak(name: &str, password: &str) {
+fn warn_about_password(name: &str, password: &str) {
+    if let Some(problem) = secret_warning(password) {
+        output::print_stderr(format_args!("warning: the new password {problem}"));
+    }
     if let Some(why) = password_weakness(name, password) {
         output::print_stderr(format_args!("warning: {why}"));
     }
@@ -116,14 +127,13 @@ fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {
     if let Some(password) = &arguments.new_password {
         return Ok(password.clone());
     }
-    let mut line = String::new();
-    io::stdin().read_line(&mut line).map_err(|error| Failure::io("cannot read standard input", &error))?;
-    // PowerShell and some editors prepend a byte-order mark.
-    let password = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
-    match password.is_empty() {
-        true => Err(Failure::new(
-            "no password given; use --new-password, ROLLCALL_NEW_PASSWORD or a line on standard input",
-        )),
-        false => Ok(password),
+    let (mut line, mut input) = (Vec::new(), io::stdin().lock().take(PASSWORD_LINE_BYTES_MAX));
+    input.read_until(b'\n', &mut line).map_err(|error| Failure::io("cannot read standard input", &error))?;
+    // A line feed has a second byte in little-endian UTF-16.
+    if line.starts_with(&[0xFF, 0xFE]) && line.ends_with(b"\n") {
+        line.push(0);
     }
+    let text = SecretFile::read(&line[..]).map_err(|why| format!("cannot read standard input: {why}"))?;
+    let missing = "no password given; use --new-password, ROLLCALL_NEW_PASSWORD or a line on standard input";
+    text.secret().map_err(|_| Failure::new(missing))
 }

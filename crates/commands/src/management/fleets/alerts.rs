@@ -8,6 +8,7 @@ use crate::{
     management::{
         Api,
         arguments::{ListArguments, ManagementArguments},
+        findings::Change,
         listing::Listing,
         table::{cells, optional, time},
     },
@@ -34,15 +35,15 @@ enum AlertsCommand {
     /// List the alert rules, with the number of their open alerts.
     Rules(ListArguments),
     /// Create or replace an alert rule. Durations are written as `90s`, `10m`, `6h` or `2d`.
-    Set(RuleArguments),
+    Set(Change<RuleArguments>),
     /// Remove an alert rule, and clear its alerts.
-    Remove(NameArguments),
+    Remove(Change<NameArguments>),
     /// Create or replace a mute. Muted alerts are listed, but not raised as events.
-    Mute(MuteArguments),
+    Mute(Change<MuteArguments>),
     /// List the mutes.
     Mutes(ListArguments),
     /// Remove a mute, and raise the alerts that it has held back.
-    Unmute(NameArguments),
+    Unmute(Change<NameArguments>),
 }
 
 #[derive(Args, Debug)]
@@ -125,9 +126,9 @@ pub fn run(arguments: &AlertsArguments) -> Result<(), Failure> {
         None => list(&arguments.filter),
         Some(AlertsCommand::List(filter)) => list(filter),
         Some(AlertsCommand::Rules(arguments)) => rules(&arguments.api),
-        Some(AlertsCommand::Set(arguments)) => RULES.put(&arguments.rule, arguments.body()),
+        Some(AlertsCommand::Set(Change { of, dry_run })) => RULES.put(&of.rule, of.body(), *dry_run),
         Some(AlertsCommand::Remove(rule)) => RULES.remove(rule),
-        Some(AlertsCommand::Mute(arguments)) => MUTES.put(&arguments.mute, arguments.body()),
+        Some(AlertsCommand::Mute(Change { of, dry_run })) => MUTES.put(&of.mute, of.body(), *dry_run),
         Some(AlertsCommand::Mutes(arguments)) => {
             MUTES.list(&arguments.api, &["name", "fleet", "rule", "clients", "expires", "remark"], mute_row)
         }

@@ -1,7 +1,12 @@
 //! Stores, lists and removes the resources that define fleets, alert rules and mutes.
 
 use crate::management::{
-    Api, Method, arguments::ManagementArguments, received::Received, resources::print_warnings, table::table,
+    Api, Method,
+    arguments::ManagementArguments,
+    findings::{Change, dry_run_delete, dry_run_put},
+    received::Received,
+    resources::print_warnings,
+    table::table,
 };
 use clap::Args;
 use rollcall_api_model::{Resource, Resources};
@@ -36,18 +41,31 @@ impl Kind {
     }
 
     /// Stores the body without its null fields, which stand for omitted options.
-    pub(super) fn put(&self, NameArguments { name, api }: &NameArguments, mut body: Value) -> Result<(), Failure> {
+    pub(super) fn put(
+        &self,
+        NameArguments { name, api }: &NameArguments,
+        mut body: Value,
+        dry_run: bool,
+    ) -> Result<(), Failure> {
         if let Some(fields) = body.as_object_mut() {
             fields.retain(|_, value| !value.is_null());
         }
-        let stored = Api::new(api)?.send(Method::Put, &self.path_of(name), &[], &body.to_string())?;
+        if dry_run {
+            return dry_run_put(api, &self.path_of(name), &[], &body.to_string());
+        }
+        let node = Api::new(api)?;
+        let stored = node.send(Method::Put, &self.path_of(name), &[], &body.to_string())?;
         let stored: Received<Resource> =
             serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
-        print_warnings(None, &stored.body.warnings);
+        node.findings.print_rest(self.path, &stored.body);
         output::print_result(api.json, &stored.json, format!("{} {} is stored", self.singular, printable(name)))
     }
 
-    pub(super) fn remove(&self, NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
+    pub(super) fn remove(&self, change: &Change<NameArguments>) -> Result<(), Failure> {
+        let NameArguments { name, api } = &change.of;
+        if change.dry_run {
+            return dry_run_delete(api, &self.path_of(name));
+        }
         Api::new(api)?.delete(&self.path_of(name))?;
         let sentence = format!("{} {} is removed", self.singular, printable(name));
         output::print_result(api.json, &json!({ "name": name, "removed": true }), sentence)

@@ -7,6 +7,7 @@ mod duration;
 use super::{
     Api, Method,
     arguments::{ListArguments, ManagementArguments},
+    findings::Change,
     listing::Listing,
     received::Received,
     resources::print_warnings,
@@ -46,9 +47,9 @@ enum FleetsCommand {
     ///
     /// A device must match one of the client id patterns, one of the user patterns and all properties, as far as they
     /// are given.
-    Set(SetArguments),
+    Set(Change<SetArguments>),
     /// Remove a fleet that has no alert rules or mutes.
-    Remove(NameArguments),
+    Remove(Change<NameArguments>),
     /// List the devices of a fleet. A list of offline devices starts with those that are offline longest.
     Devices(DevicesArguments),
     /// List the devices that disconnected most often in the last hour.
@@ -174,15 +175,19 @@ fn show(fleet: &NameArguments) -> Result<(), Failure> {
     output::print(output::table(&["", ""], &rows, &mut Vec::new(), false))
 }
 
-fn set(SetArguments { client_id, username, property, remark, fleet }: &SetArguments) -> Result<(), Failure> {
+fn set(change: &Change<SetArguments>) -> Result<(), Failure> {
+    let SetArguments { client_id, username, property, remark, fleet } = &change.of;
     let mut properties = Map::new();
     for (name, value) in property {
         if properties.insert(name.clone(), json!(value)).is_some() {
             return Err(Failure::new(format!("property {name:?} is given twice; create one fleet for each value")));
         }
     }
-    FLEETS
-        .put(fleet, json!({"client_ids": client_id, "usernames": username, "properties": properties, "remark": remark}))
+    FLEETS.put(
+        fleet,
+        json!({"client_ids": client_id, "usernames": username, "properties": properties, "remark": remark}),
+        change.dry_run,
+    )
 }
 
 fn device_listing(path: &str) -> Listing<'_, FleetDevicePage> {

@@ -1,8 +1,9 @@
 //! The cluster that an import writes to. Every call of an import is safe to repeat, so an outage is retried.
 
 use super::arguments::TargetArguments;
-use crate::management::{Api, Method};
+use crate::management::{Api, Method, findings::FindingLog};
 use indicatif::{ProgressBar, ProgressStyle};
+use rollcall_api_model::DRY_RUN_PREFIX;
 use rollcall_terminal::{failure::Failure, output};
 use serde::{
     Serialize,
@@ -26,7 +27,9 @@ impl Cluster {
     /// Returns `None` for a dry run that cannot reach the cluster.
     pub(super) fn connect(target: &TargetArguments) -> Result<Option<Cluster>, Failure> {
         match Api::new(&target.api).and_then(|api| api.get("cluster")) {
-            Ok(_) => Ok(Some(Cluster { api: Api::streaming(&target.api, IDLE_TIMEOUT)?, dry_run: target.dry_run })),
+            Ok(_) => {
+                Ok(Some(Cluster { api: Api::streaming(&target.api, IDLE_TIMEOUT)?.quiet(), dry_run: target.dry_run }))
+            }
             Err(failure) if target.dry_run => {
                 let why = failure.messages().join("; ");
                 output::print_stderr(format_args!("checking only the input, without the cluster: {why}"));
@@ -34,6 +37,15 @@ impl Cluster {
             }
             Err(failure) => Err(failure),
         }
+    }
+
+    pub(super) fn findings(&self) -> &FindingLog {
+        &self.api.findings
+    }
+
+    /// Returns a client whose findings are not part of the import's report.
+    pub(super) fn unreported(&self) -> Cluster {
+        Cluster { api: self.api.quiet(), dry_run: self.dry_run }
     }
 
     /// Returns `None` for 404.
@@ -63,13 +75,18 @@ impl Cluster {
     /// nothing and opens no connection.
     pub(super) fn accepts_bridge_fields(&self) -> Result<bool, Failure> {
         let sink = json!({"type": "mqtt", "url": "mqtt://localhost", "exact_client_id": true, "dry_run": true});
-        item_result(self.send(Method::Put, "sinks/import-format-check", &sink)).map(|result| result.is_ok())
+        item_result(self.unreported().send(Method::Put, "sinks/import-format-check", &sink))
+            .map(|result| result.is_ok())
     }
 
     /// Deletes one item, except in a dry run.
     pub(super) fn delete(&self, path: &str) -> Result<ItemResult, Failure> {
         if self.dry_run {
-            return Ok(Ok(()));
+            // An older node has no dry run, and a sink is still used by the rule that the import would delete first.
+            return match retry::<IgnoredAny>(|| self.api.delete(&format!("{DRY_RUN_PREFIX}{path}"))) {
+                Err(failure) if matches!(status(&failure), Some(404 | 409)) => Ok(Ok(())),
+                response => item_result(response),
+            };
         }
         match retry(|| self.api.delete(path)) {
             Err(failure) if status(&failure) == Some(404) => Ok(Ok(())),

@@ -36,6 +36,17 @@ pub(super) fn apply(
     conflicts: &ConflictArguments,
     summary: &mut Summary,
 ) -> Result<(), Failure> {
+    let result = send_all(cluster, plan, conflicts, summary);
+    summary.change_findings = cluster.findings().take();
+    result
+}
+
+fn send_all(
+    cluster: &Cluster,
+    plan: &Plan,
+    conflicts: &ConflictArguments,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
     if conflicts.prune {
         check_all_users_known(plan, summary)?;
     }
@@ -48,6 +59,7 @@ pub(super) fn apply(
         let response = if cluster.dry_run { preview } else { send_policies(cluster, set, conflicts.replace, false)? };
         let result = ["created", "replaced"].into_iter().find(|result| response.result == *result);
         summary.count("policies", result.unwrap_or("unchanged"), set.policies.len());
+        cluster.findings().add(response.findings);
     } else if let Some(user) = plan.users.first() {
         let at = rollcall_import::Location { line: None, ..user.at.clone() };
         let reason = "no access rules are imported, so the cluster's policies apply; see `rollcall policies list`";
@@ -84,7 +96,8 @@ fn send_policies(
 ) -> Result<ImportedPolicies, Failure> {
     let policies = set.policies.iter().cloned().map(Into::into).collect();
     let body = GivenPolicyImport { prefix: set.prefix.to_owned(), policies, place: None, replace, dry_run };
-    cluster.send(Method::Post, "policies", &body)
+    // The body has all findings, even those that do not fit into the header.
+    cluster.unreported().send(Method::Post, "policies", &body)
 }
 
 /// Fails if the stored policies could grant the imported users more than the files do.

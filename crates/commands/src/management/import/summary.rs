@@ -1,6 +1,8 @@
 //! Collects and prints the result of an import: findings, totals and the translated configuration.
 
 use super::arguments::TargetArguments;
+use crate::management::findings;
+use rollcall_api_model::ChangeFinding;
 use rollcall_import::{Finding, Location, Report};
 use rollcall_terminal::{
     failure::Failure,
@@ -12,6 +14,8 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub(super) struct Summary {
     pub(super) report: Report,
+    /// What the cluster reports about the changes. `report` is about the files.
+    pub(super) change_findings: Vec<ChangeFinding>,
     configuration: Option<String>,
     /// The number of items by kind and result.
     totals: BTreeMap<&'static str, BTreeMap<&'static str, usize>>,
@@ -58,9 +62,10 @@ impl Summary {
     fn print_json(&self, dry_run: bool) -> Result<(), Failure> {
         let object = |Finding { at, severity, reason }: &Finding| json!({"file": &*at.file, "line": at.line, "severity": severity, "reason": reason});
         let findings: Vec<Value> = self.report.findings().into_iter().map(object).collect();
-        output::json(
-            json!({"dry_run": dry_run, "totals": self.totals, "findings": findings, "configuration": self.configuration}),
-        )
+        output::json(json!({
+            "dry_run": dry_run, "totals": self.totals, "findings": findings, "change_findings": self.change_findings,
+            "configuration": self.configuration,
+        }))
     }
 
     fn print_text(&self) -> Result<(), Failure> {
@@ -70,6 +75,7 @@ impl Summary {
         for finding in self.report.findings() {
             output::line(printable(&finding.to_string()))?;
         }
+        findings::print(&self.change_findings);
         self.totals.iter().try_for_each(|(kind, results)| {
             let counts: Vec<String> = results.iter().map(|(result, count)| format!("{count} {result}")).collect();
             output::line(format_args!("{kind}: {}", counts.join(", ")))

@@ -33,10 +33,16 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     let steps = UserSteps::new(&input, &plan);
     plan.warnings.extend(steps.after.iter().flatten().filter_map(weak_password));
     warnings.extend(plan.warnings.iter().map(|warning| input.describe(warning)));
+    let notes = plan.findings.iter().filter(|one| !one.is_warning());
+    let notes: Vec<_> = notes.map(|note| input.describe(&note.clone().into())).collect();
+    for finding in &mut plan.findings {
+        finding.message = input.masked_message(&finding.clone().into());
+    }
 
     if !arguments.api.json {
         output::print(diff::render(&plan.changes))?;
         diff::abridge(&warnings).iter().for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
+        diff::abridge(&notes).iter().for_each(|note| output::print_stderr(format_args!("note: {note}")));
     }
     if !dry_run {
         execute(&client, given, &plan, steps).map_err(|failure| {
@@ -45,7 +51,9 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
         })?;
     }
     match arguments.api.json {
-        true => output::json(json!({ "dry_run": dry_run, "changes": plan.changes, "warnings": warnings })),
+        true => output::json(
+            json!({ "dry_run": dry_run, "changes": plan.changes, "warnings": warnings, "findings": plan.findings }),
+        ),
         false => output::line(diff::summary(&plan.changes, dry_run)),
     }
 }

@@ -29,7 +29,8 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(arguments: &ManagementArguments, wait: Option<Duration>) -> Result<Self, Failure> {
         Ok(Client {
-            api: Api::streaming(arguments, IDLE_TIMEOUT)?,
+            // The plan has the findings of all steps.
+            api: Api::streaming(arguments, IDLE_TIMEOUT)?.quiet(),
             wait,
             has_responded: Cell::new(false),
             has_retried: Cell::new(false),

@@ -3,7 +3,7 @@
 mod progress;
 mod settings;
 
-use super::{Api, CONNECTION_TEST_TIMEOUT, Method, arguments::ManagementArguments, resources::print_warnings};
+use super::{Api, CONNECTION_TEST_TIMEOUT, Method, arguments::ManagementArguments};
 use crate::web_client;
 use clap::Args;
 use rollcall_api_model::{ConnectionTest, Resource, Resources};
@@ -81,7 +81,7 @@ pub(super) fn run(arguments: &StatusTableArguments) -> Result<(), Failure> {
     let before = stored_sink.is_some().then(|| progress::status(&api, &sink_path)).transpose()?;
     for (path, body, stored) in [(&sink_path, &sink, &stored_sink), (&rule_path, &rule, &stored_rule)] {
         if stored.as_ref() != Some(body) {
-            print_warnings(Some(name), &send::<Resource>(&api, Method::Put, path, body)?.warnings);
+            api.findings.print_rest(path, &send::<Resource>(&api, Method::Put, path, body)?);
         }
     }
     if let Some(stored) = stored_sink {

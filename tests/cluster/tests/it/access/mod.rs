@@ -4,6 +4,7 @@ pub(crate) mod authenticators;
 mod client_ids;
 mod deleted_users;
 pub(crate) mod device_identities;
+mod findings;
 mod flood;
 mod imported_users;
 pub(crate) mod limits;
