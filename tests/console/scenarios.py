@@ -98,8 +98,10 @@ def creates_a_user_and_a_policy(t):
     browser.submit("Save")
     for direction, first in (("down", "default_policy"), ("up", "no-typos")):
         browser.click(f"Move no-typos {direction}")
-        browser.shows("dialog", "no-typos is unreachable" if direction == "down" else "0 (0 is first, 1 is last)")
+        browser.shows("dialog", "no-typos: unreachable" if direction == "down" else "0 (0 is first, 1 is last)")
         browser.submit("Move")
+        if direction == "down":
+            browser.shows("#findings", "may allow what was denied there")
         browser.shows("tbody tr", first)
     browser.click("Create policy")
     browser.fill("dialog", name="exception", actions=["pub"], resources="metres/old", username="meter")

@@ -61,6 +61,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "ui/dialog.js" SCRIPT,
     "ui/download.js" SCRIPT,
     "ui/fields.js" SCRIPT,
+    "ui/findings.js" SCRIPT,
     "ui/form.js" SCRIPT,
     "ui/format.js" SCRIPT,
     "ui/message.js" SCRIPT,

@@ -4,6 +4,7 @@ import { loadRole, signOut } from "./api/session.js";
 import { href, navigate, route } from "./router.js";
 import { nextTheme, theme } from "./theme.js";
 import { DialogHost } from "./ui/dialog.js";
+import { LastFindings } from "./ui/findings.js";
 import { Empty, ErrorNotice, Page } from "./ui/parts.js";
 import { html, useEffect, useErrorBoundary, useLayoutEffect, useState } from "./ui/preact.js";
 import { useStore } from "./ui/store.js";
@@ -47,7 +48,7 @@ export function Shell({ credential }) {
           </ul>
         </div>`)}
     </nav>
-    <main id="main"><${CurrentView} key=${current.visit} current=${current} /></main>
+    <main id="main"><${LastFindings} key="findings-${current.visit}" /><${CurrentView} key=${current.visit} current=${current} /></main>
     <${DialogHost} />
     <${Toasts} />`;
 }

@@ -31,6 +31,9 @@ export class ApiError extends Error {
 /** Counts the changes made through this tab. Views reload when it increases. */
 export const changes = new Store(0);
 
+/** What the node reported about the last change made through this tab. */
+export const lastFindings = new Store(/** @type {Api.ChangeFinding[]} */ ([]));
+
 export const reload = () => changes.set(changes.value + 1);
 
 export const segment = /** @type {(name: string) => Segment} */ (encodeURIComponent);
@@ -72,6 +75,8 @@ export async function open(path, { method = "GET", body, signal, headers = {} } 
     const outcome = method === "GET" ? "" : " The change may still have been made.";
     throw new ApiError(0, "unreachable", `The node ${error.name === "TimeoutError" ? "did not respond in time" : "cannot be reached"}.${outcome}`);
   });
+  const isDryRun = path.startsWith("dry-run/") || Object(body).dry_run;
+  if (response.ok && method !== "GET" && !isDryRun) lastFindings.set(JSON.parse(response.headers.get("Rollcall-Findings") ?? "[]"));
   if (response.ok) return response;
   if (response.status === 401 && credential && credential === session.value.credential) {
     signOut("Your credentials are no longer valid. Sign in again.");

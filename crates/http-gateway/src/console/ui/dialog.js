@@ -3,6 +3,7 @@
 import { reload, request } from "../api/http.js";
 import { route } from "../router.js";
 import { Fields } from "./fields.js";
+import { DeletionFindings, hasDryRun } from "./findings.js";
 import { SubmitRow, useSubmit } from "./form.js";
 import { Button } from "./parts.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
@@ -112,6 +113,7 @@ export function DeleteButton({ path, what, effect, needs = "admin", label = "Del
     await request(path, { method: "DELETE" });
     return `${done} ${what}.`;
   };
-  const confirm = () => showForm({ title: `${label} ${what}?`, intro: effect, label, danger: true, submit });
+  const footer = () => hasDryRun(path) && html`<${DeletionFindings} path=${path} />`;
+  const confirm = () => showForm({ title: `${label} ${what}?`, intro: effect, footer, label, danger: true, submit });
   return html`<${Button} needs=${needs} kind="risky" aria-label="${label} ${what}" onClick=${confirm}>${label}<//>`;
 }

@@ -5,6 +5,7 @@ import { FAST_MS, useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { Chart, TimeRange, rangeSeconds } from "../../ui/chart.js";
 import { showForm } from "../../ui/dialog.js";
+import { DeletionFindings } from "../../ui/findings.js";
 import { number, plural } from "../../ui/format.js";
 import { Button, Card, ErrorNotice, Notice, Page, code, figures, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
@@ -29,7 +30,8 @@ function remove(name) {
     return `Deleted fleet ${name}.`;
   };
   const intro = "Its devices stay connected. Those that have been offline for a long time are forgotten, unless another fleet has them.";
-  showForm({ title: `Delete fleet ${name}?`, intro, label: "Delete", danger: true, submit });
+  const footer = () => html`<${DeletionFindings} path="fleets/${segment(name)}" />`;
+  showForm({ title: `Delete fleet ${name}?`, intro, footer, label: "Delete", danger: true, submit });
 }
 
 /** @param {Api.Fleet} fleet */

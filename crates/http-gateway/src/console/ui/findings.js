@@ -1,0 +1,46 @@
+// Shows what the node reports about a change: what it opens, cuts off or deletes, and what does not match.
+
+import { describe, lastFindings, send } from "../api/http.js";
+import { number } from "./format.js";
+import { Notice } from "./parts.js";
+import { html, useEffect, useLayoutEffect, useState } from "./preact.js";
+import { useStore } from "./store.js";
+
+const LISTED_MAX = 20;
+
+/** @type {(path: string) => boolean} */
+export const hasDryRun = (path) => !/^(clients|sessions|retained|device-identities)\b/.test(path);
+
+/** @param {Api.ChangeFinding[]} findings */
+export function findingNotices(findings) {
+  const notices = findings.slice(0, LISTED_MAX).map(({ severity, section, name, field, message }) => html`
+    <${Notice} tone=${severity === "note" ? "plain" : "warn"}>${[name ? `${section}.${name}` : section, field, message].filter(Boolean).join(": ")}<//>`);
+  return html`${notices}${findings.length > LISTED_MAX && html`<p class="soft">Further findings: ${number(findings.length - LISTED_MAX)}.</p>`}`;
+}
+
+/** The findings of the last change that was made in the current view. */
+export function LastFindings() {
+  const findings = useStore(lastFindings);
+  const dismiss = () => lastFindings.set([]);
+  useLayoutEffect(dismiss, []);
+  return findings.length > 0 && html`
+    <section id="findings" class="stack" role="status" aria-label="Findings of the last change">
+      ${findingNotices(findings)}
+      <div class="row"><button onClick=${dismiss}>Dismiss</button></div>
+    </section>`;
+}
+
+/**
+ * The dry run of a deletion.
+ * @param {{ path: string }} props
+ */
+export function DeletionFindings({ path }) {
+  const [content, setContent] = useState(/** @type {Html} */ ("Checking the effects…"));
+  useEffect(() => {
+    send(`dry-run/${path}`, { method: "DELETE" })
+      .then((response) => response.json())
+      .then((/** @type {Api.DryRun} */ { findings }) => setContent(findingNotices(findings)))
+      .catch((error) => setContent(html`<${Notice} tone="warn">${describe(error)}<//>`));
+  }, [path]);
+  return html`<div class="stack" role="status">${content}</div>`;
+}
