@@ -37,9 +37,9 @@ pub(crate) struct Pattern {
 
 impl Pattern {
     pub(super) fn compile(text: &str) -> Result<Self, String> {
-        let mut problem = String::new();
+        let (text, mut problem) = (unescape_angle_brackets(text), String::new());
         for limit in SIZE_LIMITS {
-            match RegexBuilder::new(text).size_limit(limit).build() {
+            match RegexBuilder::new(&text).size_limit(limit).build() {
                 Ok(regex) if regex.captures_len() > GROUPS_MAX => problem = "it has too many groups".to_owned(),
                 Ok(regex) => {
                     let read_ahead = OnceLock::new();
@@ -77,6 +77,12 @@ impl Pattern {
     fn charge(&self, call: &Call<'_>, bytes: usize) -> Evaluated<()> {
         call.context.work.spend_each(bytes + STEP_COST, self.byte_cost)
     }
+}
+
+/// The library reads `\<` and `\>` as word boundaries. In PCRE and Java, all escaped punctuation is literal.
+fn unescape_angle_brackets(pattern: &str) -> String {
+    let parts: Vec<_> = pattern.split(r"\\").map(|part| part.replace(r"\<", "<").replace(r"\>", ">")).collect();
+    parts.join(r"\\")
 }
 
 fn search(call: &Call<'_>, result: fn(Option<Captures<'_>>) -> Value) -> Evaluated<Value> {
@@ -134,4 +140,18 @@ fn erlang_reference(text: &str) -> Option<(usize, &str)> {
 fn java_reference(text: &str) -> Option<(usize, &str)> {
     let (digit, rest) = text.strip_prefix('$')?.split_at_checked(1)?;
     Some((digit.parse().ok()?, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_escaped_punctuation_is_literal() {
+        let matches = |pattern: String, text: String| Pattern::compile(&pattern).unwrap().regex.is_match(&text);
+        for mark in ('!'..='~').filter(char::is_ascii_punctuation) {
+            assert!(matches(format!(r"^\{mark}a[\{mark}]$"), format!("{mark}a{mark}")), "{mark}");
+            assert!(matches(format!(r"^\\<\\\{mark}$"), format!(r"\<\{mark}")), "{mark}");
+        }
+    }
 }
