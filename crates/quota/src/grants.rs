@@ -156,6 +156,10 @@ impl GrantTable {
         let left = u64::from(self.limit).saturating_sub(others.sum());
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let wanted = self.target(node).min(left);
+        // A node is ready with its first share, so that must be more than the remainder of the others' rounding.
+        if in_use == 0 && wanted < self.min_grant() {
+            return 0;
+        }
         // Keep the node's current share of the quota if the change would be small or no node needs more.
         let all_have_a_part = self.nodes.values().all(|grant| grant.headroom() >= self.min_grant());
         let is_near = wanted.abs_diff(in_use) <= self.tolerance();

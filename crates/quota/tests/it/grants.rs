@@ -284,3 +284,18 @@ fn a_new_leader_raises_no_grant_until_all_nodes_report() {
     (0..4).for_each(|_| world.round());
     assert!(world.nodes[0].in_use >= 950, "{:?}", world.in_use());
 }
+
+#[test]
+fn a_joining_node_waits_for_a_real_share_instead_of_the_remainder() {
+    let mut world = World::new(3);
+    for _ in 0..3 {
+        (0..3).for_each(|place| world.beat(place, Way::Answered));
+        world.tick(true);
+    }
+    assert_eq!(world.table.total_max_usage(), 999);
+    world.nodes.push(Node { incarnation: 1, ..Node::default() });
+    world.beat(3, Way::Answered);
+    assert_eq!(world.nodes[3].in_use, 0);
+    [0, 1, 2, 0, 1, 2, 3].into_iter().for_each(|place| world.beat(place, Way::Answered));
+    assert_eq!(world.nodes[3].in_use, 250);
+}
