@@ -44,8 +44,8 @@ pub trait UserSource: Send + Sync + 'static {
     /// Returns true if the certificate with this fingerprint is registered as revoked or inactive.
     fn is_certificate_blocked(&self, fingerprint: &[u8]) -> bool;
 
-    /// Returns the API token with this id, even if it has expired.
-    fn token(&self, id: &str) -> Option<ApiToken>;
+    /// Returns the API token with this id and its deadline, even if that has passed.
+    fn token(&self, id: &str) -> Option<(ApiToken, Option<ClusterTime>)>;
 
     /// Returns the cluster's current time, against which block rules and tokens expire.
     fn now(&self) -> ClusterTime;

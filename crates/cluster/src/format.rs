@@ -1,7 +1,7 @@
 //! The storage format that all members have agreed to write, and the sections at the end of a snapshot in format 7 and
 //! later.
 
-use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, PasswordVerifiers, Resources};
+use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, PasswordVerifiers, Resources, WrittenOffsets};
 use rollcall_types::{ClusterTime, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -21,6 +21,8 @@ pub enum SnapshotSection {
     Verifiers(PasswordVerifiers),
     /// Added in format 8.
     LastBackup(ClusterTime),
+    /// Added in format 9.
+    WrittenOffsets(WrittenOffsets),
 }
 
 impl ClusterState {
@@ -56,6 +58,9 @@ impl ClusterState {
             sections.push(SnapshotSection::Verifiers(self.verifiers.clone()));
         }
         sections.extend(self.last_backup_at.map(SnapshotSection::LastBackup));
+        if !self.written_offsets.is_empty() {
+            sections.push(SnapshotSection::WrittenOffsets(self.written_offsets.clone()));
+        }
         sections
     }
 
@@ -70,6 +75,7 @@ impl ClusterState {
                 SnapshotSection::StagedResources(staged) => self.staged_resources = staged,
                 SnapshotSection::Verifiers(verifiers) => self.verifiers = verifiers,
                 SnapshotSection::LastBackup(at) => self.last_backup_at = Some(at),
+ SnapshotSection::WrittenOffsets(offsets) => self.written_offsets = offsets,
             }
         }
         self

@@ -4,6 +4,7 @@
 
 mod certificates;
 mod credentials;
+mod expiry;
 mod inbox_groups;
 mod liveness;
 mod managed;
@@ -93,6 +94,9 @@ pub struct ClusterState {
     /// Snapshots store it as a section. A restore does not copy it.
     #[serde(skip)]
     pub(crate) last_backup_at: Option<ClusterTime>,
+    /// Snapshots store it as a section, unless it is empty. A restore does not copy it.
+    #[serde(skip)]
+    pub(crate) written_offsets: crate::WrittenOffsets,
 }
 
 impl ClusterState {
@@ -144,7 +148,7 @@ impl ClusterState {
             ClusterChange::Restore(step) => self.restore_step(*step),
             ClusterChange::Liveness(change) => self.change_liveness(*change),
             ClusterChange::RealTime { ahead_ms } => {
-                self.real_time.record_offset(self.time, ahead_ms);
+                self.set_wall_clock_offset(ahead_ms);
                 Ok(ClusterOutcome::Done)
             }
         }

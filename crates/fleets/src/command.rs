@@ -1,7 +1,7 @@
 //! The replicated commands and their outcomes. Applying a command twice does no harm, so proposers can retry.
 
 use crate::{
-    activity::ActivityBatch, catalog::Catalog, counts::Reading, definitions::Definitions, device::Device, rules::Rules,
+    activity::ActivityBatch, catalog::Catalog, counts::Reading, definitions::{Definitions, Mute}, device::Device, rules::Rules,
 };
 use rollcall_types::{ClientId, ClusterTime};
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,16 @@ pub enum FleetCommand {
     RestoreDevices { part: u32, devices: Vec<(ClientId, Device)> },
     /// Restarts the grace periods in progress, because a node has rejected logins for lack of capacity.
     ExtendGrace,
+    /// Replaces the mutes of this revision with those that have not ended. Added in format 9.
+    SetMutes { revision: u64, mutes: Vec<Mute> },
+}
+
+impl FleetCommand {
+    /// Returns the oldest format version that can encode this command.
+    #[must_use]
+    pub fn format_version(&self) -> u8 {
+        if matches!(self, FleetCommand::SetMutes { .. }) { 9 } else { crate::FLEETS_FORMAT }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -162,8 +162,11 @@ pub struct Mute {
     pub rule: Option<String>,
     pub client_id: Option<String>,
     pub client_id_pattern: Option<Pattern>,
-    /// Unix time in milliseconds.
+    /// Unix time in milliseconds. From format 9 on, a partition gets only the current mutes, without their ends.
     pub until_ms: Option<u64>,
+    /// The tag of the resource, for which the cluster group knows the deadline. It is 0 in a partition.
+    #[serde(skip)]
+    pub tag: u64,
 }
 
 impl Mute {

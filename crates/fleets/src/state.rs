@@ -59,6 +59,11 @@ impl FleetState {
         self.catalog.revision
     }
 
+    #[must_use]
+    pub fn mutes(&self) -> &[crate::Mute] {
+        &self.rules.mutes
+    }
+
     /// Returns true if the client is a member, will be one, or recently was one. Its record must then not expire.
     #[must_use]
     pub fn keeps(&self, client_id: &ClientId, user: &str, properties: Option<&[(String, String)]>) -> bool {
@@ -98,6 +103,11 @@ impl FleetState {
                 self.rules.start_grace(now, |_| true);
             }
             FleetCommand::ExtendGrace => self.rules.extend_grace(now),
+            FleetCommand::SetMutes { revision, .. } if revision != self.revision() => return FleetOutcome::NotReady,
+            FleetCommand::SetMutes { mutes, .. } => {
+                self.rules.mutes = mutes;
+                self.catalog.request_pass();
+            }
             FleetCommand::ResumeShares => {
                 self.rules.start_grace(now, |rule| matches!(rule.condition, AlertCondition::OnlineShare { .. }));
             }

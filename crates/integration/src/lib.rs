@@ -20,6 +20,7 @@ mod feed_records;
 mod feeds;
 mod group;
 mod group_spools;
+mod history_retention;
 mod leader;
 mod maintenance;
 mod metrics;

@@ -1,17 +1,16 @@
-//! Trims the histories of one inbox group, and removes what deleted settings have left in it.
+//! Maintains one inbox group: trims its histories, and removes what deleted settings have left in it.
 
-use crate::{
-    leader::GroupLeader, resync::StatusRules, shared::CHECK_INTERVAL, sink::retained_journal::JOURNAL_SUFFIX, unix_ms,
-};
+use crate::{history_retention::Retention, leader::GroupLeader, resync::StatusRules, shared::CHECK_INTERVAL, sink::retained_journal::JOURNAL_SUFFIX};
 use rollcall_cluster::ResourceKey;
 use rollcall_inbox::{SpoolChange, SpoolId};
 use rollcall_resources::{HistoryKind, ResourceKind as _, SinkKind, SourceKind};
 use tokio::time::sleep;
 
 pub(crate) async fn run(leader: &GroupLeader) {
+    let mut retention = Retention::new();
     loop {
         remove_orphans(leader).await;
-        trim_histories(leader).await;
+        retention.trim(leader).await;
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -72,18 +71,4 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
         };
         removed.chain(offsets.map(reset)).collect()
     })
-}
-
-async fn trim_histories(leader: &GroupLeader) {
-    let node = &leader.node;
-    let age_s = Option::as_ref(&node.history.load()).map(|one| one.age_s);
-    let Some((age_s, bytes_max)) = age_s.zip(node.broker.exporter.history_limit()) else { return };
-    let groups = node.replication.groups().inbox_groups().count() as u64;
-    let share = bytes_max / groups.max(1);
-    let oldest_ms = unix_ms().saturating_sub(age_s.saturating_mul(1_000));
-    for id in [SpoolId::MessageHistory, SpoolId::ConnectionHistory] {
-        if let Some(advance) = leader.inspect(|spools| spools.trim(&id, oldest_ms, share)) {
-            leader.try_change(SpoolChange::Advance(advance)).await;
-        }
-    }
 }

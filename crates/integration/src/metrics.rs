@@ -1,16 +1,15 @@
 //! The metrics of sinks and sources. Only a group's leader reports its gauges, so a sum over all nodes counts it once.
 
-use crate::{compaction_mark, leader::GroupLeader, unix_ms};
+use crate::{Clock, compaction_mark, leader::GroupLeader};
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use rollcall_inbox::{Health, SinkSpools, Spool, SpoolId};
-use rollcall_resources::integration::decode_record;
 use rollcall_types::PartitionId;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const SINK_RECORDS: &str = "rollcall_sink_records_total";
 const SINK_PENDING: &str = "rollcall_sink_pending_records";
@@ -91,10 +90,10 @@ impl Drop for Gauges {
 pub(crate) async fn report(leader: &GroupLeader) {
     let group = rollcall_types::GroupId::inbox_group(leader.group).to_string();
     let mut gauges = Gauges { group, reported: BTreeSet::new() };
-    let mut oldest_ms: BTreeMap<SpoolId, u64> = BTreeMap::new();
+    let mut oldest_at: BTreeMap<SpoolId, Instant> = BTreeMap::new();
     loop {
         let (spools, mut values) = (leader.inspect(|spools| spools.all().clone()), BTreeMap::new());
-        oldest_ms.retain(|id, _| spools.contains_key(id));
+        oldest_at.retain(|id, _| spools.contains_key(id));
         for (id, spool) in &spools {
             let is_failing = u64::from(matches!(spool.health, Health::Failing(_)));
             let mut set = |name, label, of: &str, value| values.insert((name, (label, Arc::from(of))), value);
@@ -113,9 +112,9 @@ pub(crate) async fn report(leader: &GroupLeader) {
                     set(SINK_SPOOL_LIMIT, "sink", name, limit);
                     set(SINK_FAILING, "sink", name, is_failing);
                     // While the oldest record cannot be read, the lag grows from its last known value.
-                    let oldest = oldest_ms.entry(id.clone()).or_insert_with(unix_ms);
-                    *oldest = oldest_pending_ms(leader, own.oldest(name)).await.unwrap_or(*oldest);
-                    set(SINK_LAG, "sink", name, unix_ms().saturating_sub(*oldest) / 1_000);
+                    let oldest = oldest_at.entry(id.clone()).or_insert_with(Instant::now);
+                    *oldest = oldest_pending_at(leader, own.oldest(name)).await.unwrap_or(*oldest);
+                    set(SINK_LAG, "sink", name, oldest.elapsed().as_secs());
                     // Creates the series, which the ledger of losses increments.
                     counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(0);
                     count_settled(name, 0, 0, 0);
@@ -138,13 +137,13 @@ pub(crate) async fn report(leader: &GroupLeader) {
     }
 }
 
-/// Returns the Unix time of the oldest pending record, or the current time if there is none.
-async fn oldest_pending_ms(leader: &GroupLeader, (id, spool): (SpoolId, &Spool)) -> Option<u64> {
+/// Returns the arrival of the oldest pending record, or the current time if there is none.
+async fn oldest_pending_at(leader: &GroupLeader, (id, spool): (SpoolId, &Spool)) -> Option<Instant> {
     if spool.head == spool.tail {
-        return Some(unix_ms());
+        return Some(Instant::now());
     }
     let moved = compaction_mark::moved_oldest(spool).filter(|_| matches!(id, SpoolId::Retries(_)));
     let records =
         timeout(REPORT_INTERVAL, leader.read(spool, moved.unwrap_or(spool.head.offset), 0)).await.ok()?.ok()?;
-    Some(decode_record(&id.original_record(records.into_iter().next()?))?.id.unix_ms())
+    Some(Clock::of(&leader.node.replication).ages().received_at(&id.original_record(records.into_iter().next()?)))
 }

@@ -132,13 +132,7 @@ impl Progress<'_> {
 /// Returns the record to publish, or its outcome if it cannot be published.
 fn prepare(one: &SinkRecord, limits: &SourceLimits) -> Result<Record, RecordOutcome> {
     let mut message = Message::clone(&one.record.message);
-    if let Some(expiry_s) = &mut message.properties.expiry_s {
-        let waited_s = u32::try_from(unix_ms().saturating_sub(one.record.id.unix_ms()) / 1_000).unwrap_or(u32::MAX);
-        if waited_s >= (*expiry_s).max(1) {
-            return Err(RecordOutcome::Expired);
-        }
-        *expiry_s -= waited_s;
-    }
+    message.properties.expiry_s = one.remaining_expiry_s()?;
     message.properties.user.push((VIA_PROPERTY.to_owned(), one.via.to_string()));
     Ok(Record { message: Arc::new(limits.check(message).map_err(RecordOutcome::Rejected)?), ..one.record.clone() })
 }

@@ -57,6 +57,6 @@ pub(crate) async fn run(
     };
     tokio::select! {
         () = moves => {}
-        () = deliver_until(stop, log, connectors, Clock::system(), name.clone(), settings.clone()) => {}
+        () = deliver_until(stop, log, connectors, Clock::of(&leader.node.replication), name.clone(), settings.clone()) => {}
     }
 }

@@ -33,7 +33,7 @@ pub use queue_policy::QueuePolicy;
 pub use real_time::RealTime;
 pub use reason::DisconnectReason;
 pub use subscription::{ConditionId, Subscription, join_condition, share_key, split_condition, split_share_key};
-pub use time::{BootTime, ClusterTime};
+pub use time::{BootTime, ClusterTime, WallTime};
 pub use topic::{
     SHARE_PREFIX, TOPIC_BYTES_MAX, TopicFilterError, TopicNameError, check_topic_filter, check_topic_name,
     is_disallowed_in_mqtt, split_shared, topic_levels,

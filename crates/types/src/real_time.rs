@@ -1,7 +1,7 @@
 //! Converts cluster time, the replicated clock that state machines use, to the wall-clock time that users are shown.
 //! Cluster time is unaffected by jumps of the wall clock.
 
-use crate::ClusterTime;
+use crate::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of stored offsets between the replicated clock and the wall clock. Times before the oldest stored
@@ -39,6 +39,12 @@ impl RealTime {
             self.notes.remove(0);
             self.notes[0].0 = ClusterTime(0);
         }
+    }
+
+    /// Returns the cluster time at which the wall clock shows `time`, if it keeps its current offset.
+    #[must_use]
+    pub fn to_cluster_time(&self, time: WallTime) -> ClusterTime {
+        ClusterTime(time.unix_ms()).shifted(self.offset_ms().saturating_neg())
     }
 
     /// Converts a cluster time to wall-clock time in milliseconds since the Unix epoch.

@@ -13,6 +13,12 @@ impl ClusterTime {
         ClusterTime(self.0.saturating_add(ms))
     }
 
+    /// Converts the time to another clock, which is `ahead_ms` ahead.
+    #[must_use]
+    pub fn shifted(self, ahead_ms: i64) -> ClusterTime {
+        ClusterTime(self.0.saturating_add_signed(ahead_ms))
+    }
+
     /// Returns the milliseconds since `earlier`, or 0 if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: ClusterTime) -> u64 {
@@ -35,5 +41,28 @@ impl BootTime {
     #[must_use]
     pub fn since(self, earlier: BootTime) -> u64 {
         self.0.saturating_sub(earlier.0)
+    }
+}
+
+/// A reading of some machine's wall clock, or an absolute time from outside. It is for display, search and comparison
+/// with the dates in credentials. Wall clocks disagree and jump, so it has no arithmetic:
+///
+/// ```compile_fail,E0369
+/// # use rollcall_types::WallTime;
+/// let age = WallTime::from_unix_ms(2) - WallTime::from_unix_ms(1);
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+pub struct WallTime(u64);
+
+impl WallTime {
+    #[must_use]
+    pub const fn from_unix_ms(ms: u64) -> WallTime {
+        WallTime(ms)
+    }
+
+    /// Returns the number to store or show.
+    #[must_use]
+    pub const fn unix_ms(self) -> u64 {
+        self.0
     }
 }

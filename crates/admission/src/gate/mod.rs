@@ -256,8 +256,8 @@ impl Admission {
 
     fn authenticate_token(&self, authorization: &[u8]) -> Option<Arc<Account>> {
         let (id, hash) = api_token::parse_bearer(authorization).filter(|_| self.users.is_available())?;
-        let token = self.users.token(id).filter(|token| api_token::constant_time_eq(&token.secret_hash, &hash));
-        let token = token.filter(|token| !token.is_expired(self.users.now()))?;
+        let token = self.users.token(id).filter(|(token, _)| api_token::constant_time_eq(&token.secret_hash, &hash));
+        let (token, _) = token.filter(|(_, deadline)| deadline.is_none_or(|at| self.users.now() < at))?;
         self.metrics.auth_ok.increment(1);
         let account = Account::new(format!("token:{}", token.id), contract_role(token.role));
         Some(Arc::new(Account { origin: AccountOrigin::ApiToken, ..account }))

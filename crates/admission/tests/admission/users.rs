@@ -1,10 +1,8 @@
 //! Users and policies that a test changes at will.
 
 use rollcall_admission::{Admission, AdmissionConfig, UserSource, VerifierSecrets, hash_password};
-use rollcall_cluster::{
-    ApiToken, BlockRule, CompiledBlockRules, CompiledPolicies, Effect, PasswordVerifier, Policy, Role, ScramKeys, User,
-    VerifierChange, VerifierKeyId,
-};
+use rollcall_cluster::{ClusterState, ApiToken, BlockRule, CompiledBlockRules, CompiledPolicies, Effect, PasswordVerifier, Policy, Role, ScramKeys, User,
+    VerifierChange, VerifierKeyId};
 use rollcall_contracts::{Account, Admission as _, AuthError, PresentedCredentials};
 use rollcall_types::ClusterTime;
 use std::{
@@ -92,7 +90,7 @@ impl Users {
     }
 
     pub(crate) fn set_blocks(&self, rules: &[BlockRule]) {
-        *self.blocks.lock().unwrap() = Arc::new(CompiledBlockRules::new(rules));
+        *self.blocks.lock().unwrap() = Arc::new(CompiledBlockRules::with_deadlines(rules, |rule| ClusterState::default().deadline(rule.end())));
         self.version.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -168,8 +166,8 @@ impl UserSource for Users {
         Arc::clone(&self.blocks.lock().unwrap())
     }
 
-    fn token(&self, id: &str) -> Option<ApiToken> {
-        self.tokens.lock().unwrap().get(id).cloned()
+    fn token(&self, id: &str) -> Option<(ApiToken, Option<ClusterTime>)> {
+        self.tokens.lock().unwrap().get(id).map(|token| (token.clone(), ClusterState::default().deadline(token.end())))
     }
 
     fn now(&self) -> ClusterTime {

@@ -1,7 +1,7 @@
 //! Management API tokens. The cluster stores the hash of a token's secret, never the secret itself.
 
 use crate::Role;
-use rollcall_types::ClusterTime;
+use rollcall_types::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -19,16 +19,9 @@ pub struct ApiToken {
     /// A free-text description.
     pub remark: String,
     pub created_by: String,
-    pub created_at: ClusterTime,
+    pub created_at: WallTime,
     /// The time at which the token becomes invalid and is deleted. `None` means that it never expires.
-    pub expires_at: Option<ClusterTime>,
-}
-
-impl ApiToken {
-    #[must_use]
-    pub fn is_expired(&self, now: ClusterTime) -> bool {
-        self.expires_at.is_some_and(|at| now >= at)
-    }
+    pub expires_at: Option<WallTime>,
 }
 
 impl fmt::Debug for ApiToken {

@@ -67,10 +67,10 @@ impl AccessState {
     }
 
     /// Removes expired block rules and tokens. Returns true if any were removed.
-    pub(crate) fn remove_expired(&mut self, now: ClusterTime) -> bool {
+    pub(crate) fn remove_ended(&mut self, has_ended: impl Fn(crate::EndTime) -> bool) -> bool {
         let before = self.block_rules.len() + self.tokens.len();
-        self.block_rules.retain(|_, rule| !rule.is_expired(now));
-        self.tokens.retain(|_, token| !token.is_expired(now));
+        self.block_rules.retain(|_, rule| !rule.end().is_some_and(&has_ended));
+        self.tokens.retain(|_, token| !token.end().is_some_and(&has_ended));
         self.block_rules.len() + self.tokens.len() < before
     }
 

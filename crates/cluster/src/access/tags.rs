@@ -75,7 +75,7 @@ impl BlockRule {
             .text(self.kind.name())
             .text(&self.include)
             .texts(self.excludes.iter().map(String::as_str))
-            .bytes(&self.expires_at.map_or([0; 8], |at| at.0.to_le_bytes()))
+            .bytes(&self.expires_at.map_or([0; 8], |at| at.unix_ms().to_le_bytes()))
             .text(&self.remark)
             .finish()
     }

@@ -3,7 +3,7 @@
 use super::network::Network;
 use super::{PATTERN_BYTES_MAX, PolicyError};
 use rollcall_expression::{ClientInfo, TextPattern};
-use rollcall_types::ClusterTime;
+use rollcall_types::{WallTime, ClusterTime};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -20,7 +20,7 @@ pub struct BlockRule {
     /// Patterns or addresses of clients that are not blocked even if they match `include`.
     pub excludes: Vec<String>,
     /// The time at which the rule stops applying and is deleted. `None` means that it never expires.
-    pub expires_at: Option<ClusterTime>,
+    pub expires_at: Option<WallTime>,
     /// A free-text description.
     pub remark: String,
 }
@@ -47,11 +47,6 @@ impl BlockKind {
 }
 
 impl BlockRule {
-    #[must_use]
-    pub fn is_expired(&self, now: ClusterTime) -> bool {
-        self.expires_at.is_some_and(|at| now >= at)
-    }
-
     /// Validates the rule and returns the first error. The proposer must call this, because the state machine accepts
     /// any rule.
     pub fn validate(&self) -> Result<(), PolicyError> {
@@ -73,7 +68,7 @@ struct CompiledBlockRule {
     name: Box<str>,
     include: Matcher,
     excludes: Vec<Matcher>,
-    expires_at: Option<ClusterTime>,
+    deadline: Option<ClusterTime>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,19 +81,28 @@ enum Matcher {
 }
 
 impl CompiledBlockRules {
+    /// Compiles rules that apply regardless of their end.
+    #[must_use]
+    pub fn new<'r>(rules: impl IntoIterator<Item = &'r BlockRule>) -> Self {
+        Self::with_deadlines(rules, |_| None)
+    }
+
     /// Compiles the rules. A rule that fails to compile was stored by another release. Its intended targets are
     /// unknown, so it blocks every client.
     #[must_use]
-    pub fn new<'r>(rules: impl IntoIterator<Item = &'r BlockRule>) -> Self {
+    pub fn with_deadlines<'r>(
+        rules: impl IntoIterator<Item = &'r BlockRule>,
+        deadline_of: impl Fn(&BlockRule) -> Option<ClusterTime>,
+    ) -> Self {
         let mut compiled = CompiledBlockRules::default();
         for rule in rules {
             let ready = CompiledBlockRule::compile(rule).unwrap_or_else(|_| CompiledBlockRule {
                 name: rule.name.as_str().into(),
                 include: Matcher::MatchAll,
                 excludes: Vec::new(),
-                expires_at: rule.expires_at,
+                deadline: None,
             });
-            compiled.rules[rule.kind as usize].push(ready);
+            compiled.rules[rule.kind as usize].push(CompiledBlockRule { deadline: deadline_of(rule), ..ready });
         }
         compiled
     }
@@ -138,12 +142,12 @@ impl CompiledBlockRule {
             name: rule.name.as_str().into(),
             include: matcher(&rule.include)?,
             excludes: rule.excludes.iter().map(matcher).collect::<Result<_, _>>()?,
-            expires_at: rule.expires_at,
+            deadline: None,
         })
     }
 
     fn is_expired(&self, now: ClusterTime) -> bool {
-        self.expires_at.is_some_and(|at| now >= at)
+        self.deadline.is_some_and(|at| now >= at)
     }
 
     fn blocks_text(&self, text: &str, now: ClusterTime) -> bool {
@@ -178,18 +182,18 @@ mod tests {
             kind,
             include: include.to_owned(),
             excludes: excludes.iter().map(|text| (*text).to_owned()).collect(),
-            expires_at: expires_at.map(ClusterTime),
+            expires_at: expires_at.map(WallTime::from_unix_ms),
             remark: String::new(),
         }
     }
 
     #[test]
     fn a_block_rule_applies_to_matching_clients_until_it_expires() {
-        let compiled = CompiledBlockRules::new(&[
+        let rules = [
             rule("ids", BlockKind::ClientId, "bad?-*", &["bad1-good*"], None),
             rule("users", BlockKind::Username, "mallory", &[], Some(1_000)),
-            rule("net", BlockKind::Address, "192.0.2.0/24", &["192.0.2.9"], None),
-        ]);
+            rule("net", BlockKind::Address, "192.0.2.0/24", &["192.0.2.9"], None),];
+let compiled = CompiledBlockRules::with_deadlines(&rules, |rule| Some(ClusterTime(rule.expires_at?.unix_ms())));
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let there = |last| IpAddr::V4(Ipv4Addr::new(192, 0, 2, last));
         for (client_id, username, ip, at, expected) in [

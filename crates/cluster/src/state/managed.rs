@@ -19,14 +19,6 @@ impl ClusterState {
         ClusterState { access, ..self }
     }
 
-    /// Removes the block rules and tokens that have expired by both the real-world time and the cluster group's own
-    /// clock. Both must agree, because a wall clock that jumped ahead may be set back.
-    pub(crate) fn remove_expired(&mut self) {
-        if self.access.remove_expired(self.real_now().min(self.time)) {
-            self.access_revision += 1;
-        }
-    }
-
     pub(crate) fn apply_managed_request(&mut self, managed: ManagedRequest) -> Result<ClusterOutcome, ClusterRefusal> {
         let ManagedRequest { by, request, only_if, change } = managed;
         self.ensure_not_restoring()?;

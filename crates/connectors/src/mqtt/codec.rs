@@ -139,25 +139,19 @@ impl Outgoing {
         Outgoing { topic, payload: STATE_CONNECTED.into(), retain, properties: None }
     }
 
-    /// Returns `None` if the message has expired. Fails with the reason if the record can never be sent.
+    /// Fails with the reason if the record can never be sent.
     pub(super) fn of_record(
         version: MqttVersion,
         record: &SinkRecord,
         topic: String,
         retain: bool,
-        now_ms: u64,
-    ) -> Result<Option<Self>, String> {
+        remaining_s: Option<u32>,
+    ) -> Result<Self, String> {
         check_topic_name(&topic).map_err(|error| error.to_string())?;
         check_string("the topic name", &topic)?;
         let message = &record.record.message;
-        let waited_s = u32::try_from(now_ms.saturating_sub(record.record.id.unix_ms()) / 1_000).unwrap_or(u32::MAX);
-        let remaining_s = match message.properties.expiry_s {
-            // An interval of 0 still allows an immediate delivery.
-            Some(expiry_s) if waited_s >= expiry_s.max(1) => return Ok(None),
-            expiry_s => expiry_s.map(|expiry_s| expiry_s - waited_s),
-        };
         let properties = (version == MqttVersion::V5).then(|| publish_properties(record, remaining_s)).transpose()?;
-        Ok(Some(Outgoing { topic, payload: Bytes::copy_from_slice(&message.payload), retain, properties }))
+        Ok(Outgoing { topic, payload: Bytes::copy_from_slice(&message.payload), retain, properties })
     }
 }
 

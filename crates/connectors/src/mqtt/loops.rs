@@ -10,6 +10,7 @@ use std::{
     mem,
     net::IpAddr,
     ops::Range,
+    time::Instant,
 };
 
 /// How soon a bridge's copy of a local client's message counts as its return.
@@ -125,6 +126,7 @@ impl Sent {
 pub(super) struct LoopDetector {
     pub(super) broker_addresses: Vec<IpAddr>,
     hasher: RandomState,
+    origin: Option<Instant>,
     newer: HashMap<u64, Sent>,
     older: HashMap<u64, Sent>,
     /// By the hash of the topic. Pausing each payload would stop loops more slowly than a device starts them.
@@ -136,8 +138,14 @@ pub(super) fn is_from_bridge(record: &SinkRecord) -> bool {
 }
 
 impl LoopDetector {
+    /// Counts from the first record's arrival. The count starts above 0, which stands for "long ago".
+    fn position_ms(&mut self, at: Instant) -> u64 {
+        VERDICT_VALIDITY_MS + at.saturating_duration_since(*self.origin.get_or_insert(at)).as_millis() as u64
+    }
+
     /// Checks a record that is about to be sent, and remembers it.
-    pub(super) fn observe(&mut self, record: &SinkRecord, now_ms: u64) -> Option<Loop> {
+    pub(super) fn observe(&mut self, record: &SinkRecord) -> Option<Loop> {
+        let (arrived_ms, now_ms) = (self.position_ms(record.received_at), self.position_ms(Instant::now()));
         let topic = self.hasher.hash_one(&record.topic);
         let key = |payload: BridgedPayload| self.hasher.hash_one((topic, payload));
         let content = key(BridgedPayload::new(&record.record.message.payload));
@@ -158,9 +166,9 @@ impl LoopDetector {
         }
         let sent = self.newer.entry(content).or_insert_with(|| self.older.remove(&content).unwrap_or_default());
         if let Some(previous) = previous.filter(|_| origin != Origin::Client) {
-            sent.continue_from(previous, record.record.id.unix_ms());
+            sent.continue_from(previous, arrived_ms);
         }
-        let found = sent.observe(origin, record.record.id.unix_ms(), now_ms);
+        let found = sent.observe(origin, arrived_ms, now_ms);
         if found == Some(Loop::Detected) && mem::take(&mut sent.pauses) >= PAUSES_MAX {
             if self.looping_until_ms.len() >= GENERATION_SIZE {
                 self.looping_until_ms.clear();

@@ -21,7 +21,6 @@ use rollcall_resources::integration::{
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
-    time::UNIX_EPOCH,
 };
 use tokio::{
     net::lookup_host,
@@ -189,12 +188,10 @@ impl MqttSink {
         if self.skips_known_topics && connection.update(|state| state.retained.contains(&topic)) {
             return Err(RecordOutcome::Delivered);
         }
-        let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
         let retain = record.record.message.retain && !self.settings.clear_retain;
-        let message = Outgoing::of_record(connection.peer.version, record, topic, retain, now_ms)
-            .map_err(RecordOutcome::Rejected)?
-            .ok_or(RecordOutcome::Expired)?;
-        match self.loops.observe(record, now_ms) {
+        let message = Outgoing::of_record(connection.peer.version, record, topic, retain, record.remaining_expiry_s()?)
+            .map_err(RecordOutcome::Rejected)?;
+        match self.loops.observe(record) {
             Some(Loop::Detected) => return Err(RecordOutcome::Rejected(LOOP_REASON.to_owned())),
             Some(Loop::Paused) => return Err(RecordOutcome::Unavailable(PAUSE_REASON.to_owned())),
             Some(Loop::Suspected) if !self.has_logged_loop => {

@@ -12,7 +12,7 @@ use rollcall_connectors::mqtt;
 use rollcall_resources::integration::{
     MqttSinkSettings, MqttSourceSettings, Sink, Source, SourceRecord, TargetSettings as _,
 };
-use rollcall_types::{MessageId, MessageProperties, QoS};
+use rollcall_types::{MessageProperties, QoS};
 use serde_json::{Value, json};
 
 fn sink(port: u16, more: Value) -> Box<dyn Sink> {
@@ -49,10 +49,8 @@ async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<SourceRecord> {
     records
 }
 
-/// Returns the id of a message that the cluster received this long ago.
-fn received_ago(seconds: u64) -> MessageId {
-    let now_ms = u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
-    MessageId::new(now_ms - seconds * 1_000, 1, 1)
+fn received_ago(seconds: u64) -> std::time::Instant {
+    std::time::Instant::now() - Duration::from_secs(seconds)
 }
 
 fn payloads(records: &[SourceRecord]) -> Vec<&str> {
@@ -96,7 +94,7 @@ async fn payload_retain_and_properties_cross_the_bridge() {
         correlation_data: Some(vec![0, 255]),
         user: vec![pair("a", "1"), pair("a", "2")],
     };
-    batch[0].record.id = received_ago(0);
+    batch[0].received_at = received_ago(0);
     message(&mut batch[0]).properties = properties.clone();
     message(&mut batch[0]).retain = true;
     assert_eq!(sink(broker.port, json!({})).send(&batch).await, delivered(2));

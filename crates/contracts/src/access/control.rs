@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use rollcall_cluster::{ClusterOutcome, ClusterState, Condition, ManagedChange, ScramKeys, TOKEN_HASH_BYTES, User};
-use rollcall_types::ClusterTime;
+use rollcall_types::{WallTime, ClusterTime};
 use std::fmt;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,7 +62,19 @@ pub trait AccessControl: Send + Sync + 'static {
     /// Waits until this node's copy of the state includes every change that was acknowledged before this call.
     async fn catch_up(&self) -> Result<(), ChangeUnavailable>;
 
+    /// Returns the time of the cluster group, against which deadlines are checked.
     fn now(&self) -> ClusterTime;
+
+    /// Returns what the cluster's wall clock will show after `ms`. Do not call it from [`Self::inspect_state`].
+    fn wall_time_in(&self, ms: u64) -> WallTime {
+        let (at, mut offset_ms) = (self.now().plus_ms(ms), 0);
+        self.inspect_state(&mut |state| offset_ms = state.real_time().offset_ms());
+        WallTime::from_unix_ms(at.shifted(offset_ms).0)
+    }
+
+    fn wall_time(&self) -> WallTime {
+        self.wall_time_in(0)
+    }
 
     /// Submits the change to the cluster group's leader and waits until this node has applied it. A change of
     /// resources is also compiled before this returns.

@@ -26,6 +26,11 @@ pub trait InboxLog: Send + Sync + 'static {
     /// Like [`Self::has_format_7`], for data format version 8.
     fn has_format_8(&self) -> bool;
 
+    /// Returns the time with which to stamp a new record for a spool, or `None` before data format version 9.
+    fn record_time(&self) -> Option<ClusterTime> {
+        None
+    }
+
     /// Returns the group that stores the client's inbox.
     fn group_of(&self, client_id: &ClientId) -> InboxGroup;
 

@@ -353,11 +353,11 @@ impl Spools {
         self.blocks.get(id)?.back().map(|block| block.latest_ms)
     }
 
-    /// Returns the command that removes the oldest blocks of a history until it fits these limits, if there are any.
+    /// Returns the command that removes the oldest blocks of a history until it fits this size, if there are any.
     #[must_use]
-    pub fn trim(&self, id: &SpoolId, oldest_ms: u64, bytes_max: u64) -> Option<Advance> {
+    pub fn trim(&self, id: &SpoolId, bytes_max: u64) -> Option<Advance> {
         let (spool, blocks) = (self.by_id.get(id)?, self.blocks.get(id)?);
-        let fits = |block: &&Block| block.latest_ms >= oldest_ms && spool.tail.offset - block.start.offset <= bytes_max;
+        let fits = |block: &&Block| spool.tail.offset - block.start.offset <= bytes_max;
         let to = blocks.iter().find(fits).map_or(spool.tail, |block| block.start);
         let (number, from) = (spool.number, spool.head);
         (to != from).then(|| Advance { spool: id.clone(), number, from, to, moved: Vec::new() })

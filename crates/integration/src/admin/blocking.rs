@@ -1,10 +1,8 @@
 //! Lists the records that block a sink, and moves one of them to the dead letters.
 
 use super::connection_test;
-use crate::{
-    Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement,
-    sink::render::Renderer, unix_ms,
-};
+use crate::{Clock, Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement,
+    sink::render::Renderer, unix_ms};
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{
     Advance, Deferred, Health, InboxMaintenance, Outcome, PLACEMENT_FORMAT, SinkSpools, Spool, SpoolChange, SpoolId,
@@ -98,8 +96,8 @@ pub(super) async fn list(node: &Integration, sink: &str) -> Result<Vec<BlockingR
         let Some(Oldest { position, record, error, pending, .. }) = read_oldest(node, &group, sink).await? else {
             continue;
         };
+        let has_waited = Clock::of(&node.replication).ages().age_ms(&record).is_none_or(|age| age >= WAIT_MS_MIN);
         let record = decode_record(&record);
-        let has_waited = record.as_ref().is_none_or(|one| unix_ms().saturating_sub(one.id.unix_ms()) >= WAIT_MS_MIN);
         if error.is_some() || has_waited {
             blocking.push(BlockingRecord { position, error, pending, record });
         }
@@ -129,7 +127,8 @@ async fn skip_in_database(
     let settings = node.sinks.load().get(sink).cloned().ok_or(IntegrationError::NotFound)?;
     let SinkTarget::Postgres(target) = &settings.target else { return Ok(()) };
     let spool = SinkSpools::of(&group.spools, sink).main;
-    let renderer = Renderer::new((&*node.config.cluster_id, group.group), sink, settings.clone(), &spool);
+    let ages = Clock::of(&node.replication).ages();
+    let renderer = Renderer::new((&*node.config.cluster_id, group.group), sink, settings.clone(), &spool, ages);
     let Ok(record) = renderer.render(sequence, record) else { return Ok(()) };
     let skipped = rollcall_connectors::postgres::skip(target, connection_test::context(node, sink), &record, reason);
     match timeout(DATABASE_TIMEOUT, skipped).await {

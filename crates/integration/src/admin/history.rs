@@ -4,7 +4,7 @@ use super::{
     scan::{self, Select},
     time_online::Period,
 };
-use crate::{Integration, unix_ms};
+use crate::{Clock, Integration, unix_ms};
 use futures_util::future::try_join_all;
 use rollcall_contracts::{InboxLog as _, PresenceQueries as _};
 use rollcall_inbox::{COVERAGE_FORMAT, CoverageChange, CoverageGap, InboxQueryResponse, Query, SpoolId};
@@ -16,10 +16,8 @@ use std::{ops::RangeInclusive, sync::Arc};
 /// The maximum number of one client's events from which its time online is computed.
 const EVENTS_MAX: usize = 20_000;
 
-/// Returns the part of the requested time that is within the history's age limit. Old records are deleted only in blocks.
-fn retained(node: &Integration, query: &HistoryQuery) -> Result<RangeInclusive<u64>, IntegrationError> {
-    let age_s = Option::as_ref(&node.history.load()).ok_or(IntegrationError::HistoryOff)?.age_s;
-    Ok(query.from_ms.max(unix_ms().saturating_sub(age_s.saturating_mul(1_000)))..=query.to_ms)
+fn age_ms_max(node: &Integration) -> Result<u64, IntegrationError> {
+    Ok(Option::as_ref(&node.history.load()).ok_or(IntegrationError::HistoryOff)?.age_s.saturating_mul(1_000))
 }
 
 /// Returns the read that covers these times, and the time at which the history starts.
@@ -38,20 +36,26 @@ async fn locate(
     }
 }
 
-fn select(times: RangeInclusive<u64>, filter: impl Fn(&Record) -> bool + Send + Sync + 'static) -> Select<Record> {
-    Arc::new(move |encoded| {
+/// Omits the expired records that are not deleted yet.
+fn select(
+    node: &Integration,
+    times: RangeInclusive<u64>,
+    filter: impl Fn(&Record) -> bool + Send + Sync + 'static,
+) -> Result<Select<Record>, IntegrationError> {
+    let (ages, age_ms_max) = (Clock::of(&node.replication).ages(), age_ms_max(node)?);
+    Ok(Arc::new(move |encoded| {
         let record = decode_record(encoded).filter(|record| times.contains(&record.id.unix_ms()) && filter(record))?;
-        Some((record.id.unix_ms(), record))
-    })
+        (ages.age_ms(encoded)? <= age_ms_max).then(|| (record.id.unix_ms(), record))
+    }))
 }
 
 pub(super) async fn messages(node: &Integration, query: HistoryQuery) -> Result<Page<Record>, IntegrationError> {
-    let times = retained(node, &query)?;
+    let HistoryQuery { from_ms, to_ms, filter, cursor, limit } = query;
+    let (times, select) = (from_ms..=to_ms, select(node, from_ms..=to_ms, move |record| filter(record))?);
     let groups = node.replication.groups().inbox_groups();
     let located = try_join_all(groups.map(|group| locate(node, group, SpoolId::MessageHistory, &times))).await?;
-    let HistoryQuery { filter, cursor, limit, .. } = query;
     let reads = located.into_iter().map(|(read, _)| read).collect();
-    scan::page(node, reads, select(times, move |record| filter(record)), cursor.as_deref(), limit).await
+    scan::page(node, reads, select, cursor.as_deref(), limit).await
 }
 
 pub(super) async fn connections(
@@ -59,7 +63,7 @@ pub(super) async fn connections(
     client_id: &ClientId,
     query: HistoryQuery,
 ) -> Result<ConnectionHistory, IntegrationError> {
-    let times = retained(node, &query)?;
+    let times = query.from_ms..=query.to_ms;
     if !Option::as_ref(&node.history.load()).is_some_and(|history| history.connections) {
         return Err(IntegrationError::HistoryOff);
     }
@@ -67,11 +71,12 @@ pub(super) async fn connections(
     let search = async |times: RangeInclusive<u64>, cursor: Option<&str>, limit| {
         let (read, earliest_ms) = locate(node, group, SpoolId::ConnectionHistory, &times).await?;
         let client_id = client_id.clone();
-        let select = select(times, move |record| record.client_id == client_id);
+        let select = select(node, times, move |record| record.client_id == client_id)?;
         Ok((scan::page(node, vec![read], select, cursor, limit).await?, earliest_ms))
     };
     let (events, earliest_ms) = search(times.clone(), query.cursor.as_deref(), query.limit).await?;
-    let covered = earliest_ms.map(|earliest| earliest.max(*times.start())..=unix_ms().min(*times.end()));
+    let start_ms = query.from_ms.max(unix_ms().saturating_sub(age_ms_max(node)?));
+    let covered = earliest_ms.map(|earliest| earliest.max(start_ms)..=unix_ms().min(*times.end()));
     let Some(covered) = covered.filter(|covered| covered.start() < covered.end() && query.cursor.is_none()) else {
         return Ok(ConnectionHistory { events, covered_and_online_ms: None });
     };

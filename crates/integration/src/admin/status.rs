@@ -1,10 +1,10 @@
 //! Computes the status of a sink or source from the spools of the inbox groups.
 
-use crate::{Integration, group_spools::GroupSpools, unix_ms};
+use crate::{Clock, Integration, group_spools::GroupSpools};
 use futures_util::future::join_all;
 use rollcall_inbox::{Health, SinkSpools, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
-use rollcall_resources::integration::{CompiledSink, CompiledSource, SinkStatus, SourceStatus, decode_record};
+use rollcall_resources::integration::{CompiledSink, CompiledSource, SinkStatus, SourceStatus};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -66,7 +66,7 @@ async fn lag_ms(node: &Integration, group: &GroupSpools, id: SpoolId) -> Option<
         match read_spool(node.replication.groups(), &read).await.ok()? {
             SpoolPage::Records(records) => {
                 let record = id.original_record(records.into_iter().next()?);
-                return Some(unix_ms().saturating_sub(decode_record(&record)?.id.unix_ms()));
+                return Clock::of(&node.replication).ages().age_ms(&record);
             }
             // The head has advanced since the query.
             SpoolPage::RemovedBefore(head) if head > read.offsets.start => read.offsets.start = head,

@@ -161,7 +161,7 @@ pub(super) async fn deliver_from(
         sleep(POLL_INTERVAL).await;
     }
     let log = RemoteLog::open(leader, group, name.clone(), sink.clone()).await;
-    deliver(log, connector.into(), Clock::system(), name.clone(), sink.clone()).await;
+    deliver(log, connector.into(), Clock::of(&leader.node.replication), name.clone(), sink.clone()).await;
 }
 
 #[cfg(test)]

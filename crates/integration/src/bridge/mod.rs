@@ -95,7 +95,7 @@ pub(crate) async fn run_sink(
         retained::run(leader, name, sink, settings, &client).await;
     };
     tokio::select! {
-        () = deliver(log, connector().into(), Clock::system(), name.clone(), sink.clone()) => {}
+        () = deliver(log, connector().into(), Clock::of(&leader.node.replication), name.clone(), sink.clone()) => {}
         () = release_and_resend => {}
         _ = join_all(backlogs), if has_other_groups => {}
         () = follow_source => {}

@@ -1,6 +1,6 @@
 //! Applies a sink's templates to stored records.
 
-use crate::retain_only;
+use crate::{clock::RecordAges, retain_only};
 use rollcall_contracts::{EventKind, is_event_topic};
 use rollcall_inbox::Spool;
 use rollcall_resources::integration::{CompiledSink, SinkRecord, decode_deliverable};
@@ -11,14 +11,15 @@ pub(crate) struct Renderer {
     settings: Arc<CompiledSink>,
     pub(super) stream: Arc<str>,
     via: Arc<str>,
+    ages: RecordAges,
 }
 
 impl Renderer {
     /// The sink's own spool names the stream, also for deferred records.
-    pub(crate) fn new(origin: (&str, InboxGroup), name: &str, settings: Arc<CompiledSink>, spool: &Spool) -> Self {
+    pub(crate) fn new(origin: (&str, InboxGroup), name: &str, settings: Arc<CompiledSink>, spool: &Spool, ages: RecordAges) -> Self {
         let (cluster_id, group) = origin;
         let stream = format!("{}-{}-{}", group.0, spool.number, spool.created_ms).into();
-        Renderer { settings, stream, via: format!("{cluster_id}/{name}").into() }
+        Renderer { settings, stream, via: format!("{cluster_id}/{name}").into(), ages }
     }
 
     pub(crate) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {
@@ -41,6 +42,7 @@ impl Renderer {
             record,
             request,
             may_report_disconnect,
+            received_at: self.ages.received_at(encoded).into_std(),
         })
     }
 }

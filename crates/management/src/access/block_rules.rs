@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rollcall_api_model as api;
 use rollcall_cluster::{BlockRule, CompiledBlockRules, ManagedChange};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_types::ClusterTime;
+use rollcall_types::WallTime;
 
 const BODY_ERROR: &str = "the body must be {\"kind\":\"client_id|username|address\",\"include\":\"…\",\"excludes\":[…],\"expires_in_s\":60,\"remark\":\"…\"}; kind and include are required; expires_at (Unix time in milliseconds) may replace expires_in_s";
 /// Maximum lifetime of a block rule or token that is set with `expires_in_s`.
@@ -23,7 +23,7 @@ fn view(rule: &BlockRule) -> api::BlockRule {
         kind: rule.kind.into(),
         include: rule.include.clone(),
         excludes: rule.excludes.clone(),
-        expires_at: rule.expires_at.map(|at| at.0),
+        expires_at: rule.expires_at.map(WallTime::unix_ms),
         remark: rule.remark.clone(),
     }
 }
@@ -33,16 +33,16 @@ pub(crate) fn resolve_expiry(
     call: &Call<'_>,
     at: Option<u64>,
     in_s: Option<u64>,
-) -> Result<Option<ClusterTime>, Problem> {
+) -> Result<Option<WallTime>, Problem> {
     let wrong = Problem::invalid(
         "invalid_expiry",
         "expires_in_s must be from 1 to 316224000, expires_at must be in the future, and only one of them may be set",
     );
-    let now = call.deps.access.now();
-    match (at, in_s) {
+    let access = &call.deps.access;
+    match (at.map(WallTime::from_unix_ms), in_s) {
         (None, None) => Ok(None),
-        (Some(at), None) if at > now.0 => Ok(Some(ClusterTime(at))),
-        (None, Some(seconds)) if (1..=EXPIRES_IN_S_MAX).contains(&seconds) => Ok(Some(now.plus_ms(seconds * 1_000))),
+        (Some(at), None) if at > access.wall_time() => Ok(Some(at)),
+        (None, Some(seconds)) if (1..=EXPIRES_IN_S_MAX).contains(&seconds) => Ok(Some(access.wall_time_in(seconds * 1_000))),
         _ => Err(wrong),
     }
 }
@@ -57,7 +57,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
     let block_rules = call.read_state(|state| {
         let rules = state.access().block_rules().values();
-        rules.filter(|rule| !rule.is_expired(now)).map(view).collect()
+        rules.filter(|rule| !state.has_ended(rule.end(), now)).map(view).collect()
     })?;
     Ok(json(StatusCode::OK, &api::BlockRules { block_rules }))
 }
@@ -80,8 +80,8 @@ fn object_response(
     name: &str,
 ) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
-    let found = call.read_state(|state| state.access().block_rules().get(name).cloned())?;
-    let rule = found.filter(|rule| !rule.is_expired(now)).ok_or(Problem::NO_SUCH_BLOCK_RULE)?;
+    let found = call.read_state(|state| state.access().block_rules().get(name).filter(|rule| !state.has_ended(rule.end(), now)).cloned())?;
+    let rule = found.ok_or(Problem::NO_SUCH_BLOCK_RULE)?;
     Ok(condition::json_with_etag(request, status, rule.tag(), &view(&rule)))
 }
 

@@ -15,8 +15,8 @@ fn view(token: &ApiToken) -> api::Token {
         role: token.role.into(),
         remark: token.remark.clone(),
         created_by: token.created_by.clone(),
-        created_at: token.created_at.0,
-        expires_at: token.expires_at.map(|at| at.0),
+        created_at: token.created_at.unix_ms(),
+        expires_at: token.expires_at.map(|at| at.unix_ms()),
     }
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
     let tokens = call.read_state(|state| {
         let tokens = state.access().tokens().values();
-        tokens.filter(|token| !token.is_expired(now)).map(view).collect()
+        tokens.filter(|token| !state.has_ended(token.end(), now)).map(view).collect()
     })?;
     Ok(json(StatusCode::OK, &api::Tokens { tokens }))
 }
@@ -44,8 +44,8 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
-    let found = call.read_state(|state| state.access().tokens().get(id).cloned())?;
-    let token = found.filter(|token| !token.is_expired(now)).ok_or(Problem::NO_SUCH_TOKEN)?;
+    let found = call.read_state(|state| state.access().tokens().get(id).filter(|token| !state.has_ended(token.end(), now)).cloned())?;
+    let token = found.ok_or(Problem::NO_SUCH_TOKEN)?;
     Ok(condition::json_with_etag(request, StatusCode::OK, token.tag(), &view(&token)))
 }
 
@@ -72,7 +72,7 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
         role: given.role.into(),
         remark: given.remark,
         created_by: call.caller.name().to_owned(),
-        created_at: call.deps.access.now(),
+        created_at: call.deps.access.wall_time(),
         expires_at,
     };
     let shown = view(&token);

@@ -1,7 +1,8 @@
 //! The end times of mutes. An expired mute is deleted by the next write that it could block, so no timer is needed.
 
+use rollcall_types::{WallTime};
 use crate::{access::block_rules::resolve_expiry, call::Call};
-use rollcall_cluster::{Condition, ManagedChange, ResourceBatch, ResourceChange, ResourceKey};
+use rollcall_cluster::{EndTime, Condition, ManagedChange, ResourceBatch, ResourceChange, ResourceKey};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_resources::{AlertMuteKind, ResourceKind as _};
 use serde_json::{Map, Value};
@@ -15,13 +16,15 @@ pub(crate) fn resolve(call: &Call<'_>, body: &mut Value) -> Result<(), Problem> 
     let [at, in_s] = [EXPIRES_AT, "expires_in_s"]
         .map(|name| fields.remove(name).filter(|value| !value.is_null()).map(|value| value.as_u64().unwrap_or(0)));
     if let Some(end) = resolve_expiry(call, at, in_s)? {
-        fields.insert(EXPIRES_AT.to_owned(), Value::from(end.0));
+        fields.insert(EXPIRES_AT.to_owned(), Value::from(end.unix_ms()));
     }
     Ok(())
 }
 
-pub(crate) fn is_expired(call: &Call<'_>, mute: &Map<String, Value>) -> bool {
-    mute.get(EXPIRES_AT).and_then(Value::as_u64).is_some_and(|end| end <= call.deps.access.now().0)
+pub(crate) fn is_expired(call: &Call<'_>, mute: &Map<String, Value>, tag: u64) -> bool {
+    let end = mute.get(EXPIRES_AT).and_then(Value::as_u64).map(|at| EndTime { at: WallTime::from_unix_ms(at), tag });
+    let now = call.deps.access.now();
+    call.read_state(|state| state.has_ended(end, now)).unwrap_or(false)
 }
 
 /// Deletes the expired mutes, which would count toward the limit, and keep their fleet and rule in use.
@@ -30,7 +33,7 @@ pub(crate) async fn delete_expired(call: &Call<'_>) -> Result<(), Problem> {
     let mut deletions = Vec::new();
     for (name, stored) in mutes.by_name() {
         let fields: Map<String, Value> = serde_json::from_str(&stored.content.body.0).unwrap_or_default();
-        if is_expired(call, &fields) {
+        if is_expired(call, &fields, stored.tag) {
             let key = ResourceKey::new(AlertMuteKind::PATH, name);
             deletions.push((Condition::Tagged(vec![stored.tag]), ResourceChange::Delete(key)));
         }

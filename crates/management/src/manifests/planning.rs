@@ -25,8 +25,8 @@ const MISMATCH_DELAY: Duration = Duration::from_millis(250);
 static NEXT_PLAN: Mutex<Option<Instant>> = Mutex::const_new(None);
 
 pub(super) fn snapshot(call: &Call<'_>) -> Result<Snapshot, Problem> {
-    let now = call.deps.access.now();
-    call.read_state(|state| Snapshot::new(state, now.0))
+    let now = call.deps.access.wall_time();
+    call.read_state(|state| Snapshot::new(state, now.unix_ms()))
 }
 
 pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan, GivenManifest), DetailedProblem> {

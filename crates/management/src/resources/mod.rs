@@ -89,8 +89,9 @@ async fn handle(
     let failed = |error| DetailedProblem::of(error, kind, name.unwrap_or_default());
     let is_mute = kind.path == AlertMuteKind::PATH;
     let Some(name) = name else {
-        let all = operations.list().map_err(failed)?.into_iter().map(|view| view.body);
-        let items = all.filter(|item| !(is_mute && mute_expiry::is_expired(call, &item.fields))).collect();
+        let all = operations.list().map_err(failed)?.into_iter();
+        let current = all.filter(|view| !(is_mute && mute_expiry::is_expired(call, &view.body.fields, view.tag)));
+let items = current.map(|view| view.body).collect();
         return Ok(json(StatusCode::OK, &Resources { items }));
     };
     let (status, mut resource) = match *method {

@@ -174,7 +174,7 @@ impl<'a> ResourceOperations<'a> {
             name,
             cluster_id: cluster_id.as_deref().unwrap_or_default(),
             format,
-            now_ms: self.access.now().0,
+            now_ms: self.access.wall_time().unix_ms(),
             stored: &public,
         };
         (self.kind.complete)(&mut fields, &write);

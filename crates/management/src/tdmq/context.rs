@@ -53,7 +53,7 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn now_ms(&self) -> u64 {
-        self.call.deps.access.now().0
+        self.call.deps.access.wall_time().unix_ms()
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {

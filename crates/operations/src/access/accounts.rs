@@ -78,7 +78,9 @@ impl ReplicatedAccounts {
             }
         }
         self.compiled_policies.store(Arc::new(compiled));
-        self.block_rules.store(Arc::new(CompiledBlockRules::new(applied.state.access().block_rules().values())));
+        let rules = applied.state.access().block_rules().values();
+        let rules = CompiledBlockRules::with_deadlines(rules, |rule| applied.state.deadline(rule.end()));
+        self.block_rules.store(Arc::new(rules));
         self.revision.store(revision, Ordering::SeqCst);
     }
 
@@ -149,12 +151,13 @@ impl UserSource for ReplicatedAccounts {
         applied.state.access().certificates().get(&certificate_id(fingerprint)).is_some_and(super::devices::is_blocked)
     }
 
-    fn token(&self, id: &str) -> Option<ApiToken> {
-        self.replication.groups().cluster().replica().read().state.access().tokens().get(id).cloned()
+    fn token(&self, id: &str) -> Option<(ApiToken, Option<ClusterTime>)> {
+        let state = &self.replication.groups().cluster().replica().read().state;
+        state.access().tokens().get(id).map(|token| (token.clone(), state.deadline(token.end())))
     }
 
     fn now(&self) -> ClusterTime {
-        self.replication.groups().cluster().replica().real_now()
+        self.replication.groups().cluster().replica().now()
     }
 
     fn is_available(&self) -> bool {

@@ -181,7 +181,7 @@ impl AccessControl for ReplicatedAccess {
     }
 
     fn now(&self) -> ClusterTime {
-        self.replication.groups().cluster().replica().real_now()
+        self.replication.groups().cluster().replica().now()
     }
 
     async fn change(&self, asked: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {

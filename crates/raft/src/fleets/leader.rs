@@ -3,7 +3,7 @@
 //!
 //! The state machine makes every decision again when it applies a command, so a paused leader does no harm.
 
-use super::{client::FleetClient, outages::has_settled_peer, writes::commit};
+use super::{client::FleetClient, definitions::current_mutes, outages::has_settled_peer, writes::commit};
 use crate::groups::hosted::HostedPartition;
 use futures_util::future::{BoxFuture, join, join_all};
 use rollcall_contracts::FleetError;
@@ -108,7 +108,7 @@ async fn step(client: &FleetClient, partition: PartitionId) -> Option<()> {
         return Some(());
     }
     let term = term?;
-    let commands = due_commands(&hosted, &client.current(), now);
+    let commands = due_commands(client, &hosted, now);
     for command in commands {
         commit_unless_all_stop(client, &hosted, term, command).await?;
     }
@@ -135,11 +135,17 @@ fn leading_term(hosted: &HostedPartition) -> Option<u64> {
     hosted.handle().leading_term().filter(|term| *term == hosted.replica().position().term)
 }
 
-fn due_commands(hosted: &HostedPartition, wanted: &Definitions, now: ClusterTime) -> Vec<FleetCommand> {
+fn due_commands(client: &FleetClient, hosted: &HostedPartition, now: ClusterTime) -> Vec<FleetCommand> {
+    let wanted = client.current();
+    let mutes = current_mutes(&client.groups, &wanted);
     let applied = hosted.replica().read();
     let state = &applied.state;
     if state.fleets.revision() < wanted.revision && !(state.fleets.is_unused() && wanted.fleets.is_empty()) {
-        return vec![FleetCommand::Define(wanted.clone())];
+        let mutes = mutes.unwrap_or_else(|| wanted.mutes.clone());
+        return vec![FleetCommand::Define(Definitions { mutes, ..Definitions::clone(&wanted) })];
+    }
+    if let Some(mutes) = mutes.filter(|mutes| state.fleets.revision() == wanted.revision && mutes != state.fleets.mutes()) {
+        return vec![FleetCommand::SetMutes { revision: wanted.revision, mutes }];
     }
     state.fleets.due_commands(&state.directory(now))
 }

@@ -1,6 +1,7 @@
 //! Gives any node access to the inbox groups. Operations go through the send queues of the serving incarnation, and
 //! queries go to a replica.
 
+use rollcall_cluster::{DURATIONS_FORMAT};
 use crate::{
     groups::Groups,
     inboxes::{reads::InboxGroupReader, rounds::SendRounds, send_queue::SendQueue, steps},
@@ -107,6 +108,10 @@ impl InboxLog for InboxClient {
 
     fn has_format_8(&self) -> bool {
         self.groups.can_write_format(NEWEST_INBOX_FORMAT_VERSION)
+    }
+
+    fn record_time(&self) -> Option<ClusterTime> {
+        self.groups.can_write_format(DURATIONS_FORMAT).then(|| self.groups.cluster().replica().now())
     }
 
     fn group_of(&self, client_id: &ClientId) -> InboxGroup {

@@ -144,7 +144,7 @@ impl PartitionEntry {
         let of_presence = self.presence.format_version();
         if let Some(fleets) = &self.fleets {
             let head = (&self.presence, &self.retained, &self.restore, &self.identities);
-            return payload::encode_with_tail_as(of_presence.max(FLEETS_FORMAT), &head, Some(fleets));
+            return payload::encode_with_tail_as(of_presence.max(fleets.format_version()), &head, Some(fleets));
         }
         if uses_versions || self.identities.is_some() || of_presence >= IDENTITIES_FORMAT {
             return payload::encode_as(

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use rollcall_types::{MessageProperties, QoS, Record, RetainedVersion};
 use serde::{Deserialize, Serialize};
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::{Duration, Instant}};
 
 /// The user property that lists a sink through which a message has passed, as `<cluster id>/<sink name>`. No rule sends a
 /// message through the same sink twice, which ends every loop between brokers.
@@ -59,9 +59,19 @@ pub struct SinkRecord {
     pub request: Option<super::RequestParts>,
     /// False if the rule selected an alert, or an event other than a disconnect.
     pub may_report_disconnect: bool,
+    /// When the cluster made the record, by this node's monotonic clock.
+    pub received_at: Instant,
 }
 
 impl SinkRecord {
+    /// Returns what remains of the message's expiry interval, if it has one. Fails if the message has expired.
+    pub fn remaining_expiry_s(&self) -> Result<Option<u32>, RecordOutcome> {
+        let Some(expiry_s) = self.record.message.properties.expiry_s else { return Ok(None) };
+        let waited_s = u32::try_from(self.received_at.elapsed().as_secs()).unwrap_or(u32::MAX);
+        // An interval of 0 still allows an immediate delivery.
+        if waited_s < expiry_s.max(1) { Ok(Some(expiry_s - waited_s)) } else { Err(RecordOutcome::Expired) }
+    }
+
     /// Estimates the number of bytes that sending the record takes.
     #[must_use]
     pub fn size(&self) -> usize {

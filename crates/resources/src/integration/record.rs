@@ -1,6 +1,6 @@
 //! The stored form of records and dead letters. The enums are stored, so add variants only at the end.
 
-use rollcall_types::{EncodedRecord, Message, Record};
+use rollcall_types::{ClusterTime, EncodedRecord, Message, Record};
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, sync::Arc};
 
@@ -11,6 +11,37 @@ const OVERHEAD_BYTES: usize = 192;
 enum Stored<'a> {
     Record(Cow<'a, Record>),
     DeadLetter(Cow<'a, DeadLetter>),
+    /// Precedes one of the others since format 9: when the record was made, by the clock of the cluster group.
+    Stamp(ClusterTime),
+}
+
+/// The first byte of [`Stored::Stamp`].
+const STAMP_TAG: u8 = 2;
+/// The tag and a variable-length integer.
+pub const STAMP_BYTES_MAX: usize = 11;
+
+/// Adds the time from which a new record's age counts.
+pub fn stamp_record(encoded: &mut EncodedRecord, at: ClusterTime) {
+    if let Ok(stamp) = postcard::to_slice(&Stored::Stamp(at), &mut [0; STAMP_BYTES_MAX]) {
+        encoded.0.reserve_exact(stamp.len());
+        encoded.0.splice(..0, stamp.iter().copied());
+    }
+}
+
+/// Returns `None` for a record that was stored before format 9.
+#[must_use]
+pub fn record_stamp(encoded: &EncodedRecord) -> Option<ClusterTime> {
+    split_stamp(encoded).0
+}
+
+fn split_stamp(encoded: &EncodedRecord) -> (Option<ClusterTime>, &[u8]) {
+    let stamped = encoded.0.strip_prefix(&[STAMP_TAG]).and_then(|rest| postcard::take_from_bytes(rest).ok());
+    stamped.map_or((None, &encoded.0), |(at, rest)| (Some(at), rest))
+}
+
+/// Returns the record or dead letter, and the bytes after it.
+fn decode(encoded: &EncodedRecord) -> Option<(Stored<'_>, &[u8])> {
+    postcard::take_from_bytes(split_stamp(encoded).1).ok()
 }
 
 /// A record that a sink can never deliver.
@@ -29,9 +60,9 @@ impl DeadLetter {
 
     #[must_use]
     pub fn decode(encoded: &EncodedRecord) -> Option<Self> {
-        match postcard::from_bytes(&encoded.0).ok()? {
+        match decode(encoded)?.0 {
             Stored::DeadLetter(letter) => Some(letter.into_owned()),
-            Stored::Record(_) => None,
+            Stored::Record(_) | Stored::Stamp(_) => None,
         }
     }
 }
@@ -44,9 +75,10 @@ pub fn encode_record(record: &Record) -> EncodedRecord {
 /// Returns the record, also if it was stored as undeliverable.
 #[must_use]
 pub fn decode_record(encoded: &EncodedRecord) -> Option<Record> {
-    match postcard::from_bytes(&encoded.0).ok()? {
+    match decode(encoded)?.0 {
         Stored::Record(record) => Some(record.into_owned()),
         Stored::DeadLetter(letter) => decode_deliverable(&letter.record).ok(),
+        Stored::Stamp(_) => None,
     }
 }
 
@@ -59,26 +91,29 @@ pub fn encode_undeliverable(record: &Record, reason: String) -> EncodedRecord {
 
 /// Returns the record to send, or the reason why it becomes a dead letter.
 pub fn decode_deliverable(encoded: &EncodedRecord) -> Result<Record, String> {
-    match postcard::from_bytes::<Stored<'_>>(&encoded.0) {
-        Ok(Stored::Record(record)) => Ok(record.into_owned()),
-        Ok(Stored::DeadLetter(letter)) => Err(letter.into_owned().reason),
-        Err(_) => Err("the stored record cannot be decoded".to_owned()),
+    match decode(encoded) {
+        Some((Stored::Record(record), _)) => Ok(record.into_owned()),
+        Some((Stored::DeadLetter(letter), _)) => Err(letter.into_owned().reason),
+        _ => Err("the stored record cannot be decoded".to_owned()),
     }
 }
 
-/// Changes the message of a deliverable record, and keeps its provenance.
+/// Changes the message of a deliverable record, and keeps its stamp and provenance.
 pub fn edit_record(encoded: &EncodedRecord, edit: impl FnOnce(&mut Message)) -> Option<EncodedRecord> {
-    let (Stored::Record(record), trailer) = postcard::take_from_bytes(&encoded.0).ok()? else { return None };
+    let (Stored::Record(record), trailer) = decode(encoded)? else { return None };
     let mut record = record.into_owned();
     edit(Arc::make_mut(&mut record.message));
     let mut edited = encode_record(&record);
     edited.0.extend_from_slice(trailer);
+    if let Some(at) = record_stamp(encoded) {
+        stamp_record(&mut edited, at);
+    }
     Some(edited)
 }
 
 /// Returns the bytes after the record, which the functions that decode it ignore.
 pub(super) fn trailer(encoded: &EncodedRecord) -> &[u8] {
-    postcard::take_from_bytes::<Stored<'_>>(&encoded.0).map(|(_, rest)| rest).unwrap_or_default()
+    decode(encoded).map(|(_, rest)| rest).unwrap_or_default()
 }
 
 /// Returns true if a message has the properties that a rule gives to its JSON output. A publisher can set them too, so

@@ -10,7 +10,7 @@ use super::{
 };
 use rollcall_inbox::{Export, SpoolId};
 use rollcall_resources::integration::{
-    CompiledRule, DeadLetter, Provenance, RecordFields, RuleInput, RuleOutput, decode_record, encode_undeliverable,
+    CompiledRule, DeadLetter, Provenance, RecordFields, RuleInput, RuleOutput, decode_record, record_stamp, stamp_record, STAMP_BYTES_MAX, encode_undeliverable,
 };
 use rollcall_types::{EncodedRecord, Record};
 use std::sync::Arc;
@@ -56,10 +56,13 @@ pub(super) fn plan(rules: &[CompiledRule], sinks: &Sinks, sink: &str, stored: En
             vec![retry.export(provenance.append_to(encode_undeliverable(&original, reason)))]
         }));
     }
-    let overhead = exports.len() * EncodedRecord::HEADER_BYTES;
+    let overhead = exports.len() * (EncodedRecord::HEADER_BYTES + STAMP_BYTES_MAX);
     oversized::replace(&mut exports, &original, oversized::RECORD_BYTES_MAX.saturating_sub(overhead));
     exports.retain(|export| !export.spools.is_empty());
-    let records: Vec<_> = exports.into_iter().map(|export| Arc::unwrap_or_clone(export.record)).collect();
+    let mut records: Vec<_> = exports.into_iter().map(|export| Arc::unwrap_or_clone(export.record)).collect();
+    if let Some(at) = record_stamp(&stored) {
+        records.iter_mut().for_each(|record| stamp_record(record, at));
+    }
     let warning = records.iter().find_map(DeadLetter::decode).map(|letter| format!("failed again: {}", letter.reason));
     RetriedRecord { records, warning }
 }

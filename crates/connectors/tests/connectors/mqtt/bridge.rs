@@ -97,7 +97,7 @@ async fn an_expired_message_is_dropped_and_another_carries_its_remaining_time() 
     let Some(broker) = Mosquitto::open() else { return };
     let (mut reader, mut batch) = (subscribed(broker.port, "there", json!({})).await, numbered("t/a", 2));
     for (record, expiry_s) in batch.iter_mut().zip([99, 600]) {
-        record.record.id = received_ago(100);
+        record.received_at = received_ago(100);
         message(record).properties.expiry_s = Some(expiry_s);
     }
     let outcome = sink(broker.port, json!({})).send(&batch).await;

@@ -159,7 +159,7 @@ impl<L: SinkLog> Delivery<L> {
             return Ok(());
         }
         let (until, unix_ms) = (Instant::now() + LOOKAHEAD_TIME_MAX, self.clock.unix_ms());
-        self.window.update_busy_keys(unix_ms);
+        self.window.update_busy_keys(Instant::now());
         while Instant::now() < until
             && let Some(from) = self.window.lookahead_position().filter(|from| from.offset < spool.tail.offset)
         {

@@ -256,7 +256,7 @@ impl<L: SinkLog> Delivery<L> {
     }
 
     fn renderer(&self, spool: &Spool) -> Renderer {
-        Renderer::new(self.log.origin(), &self.name, self.settings.clone(), spool)
+        Renderer::new(self.log.origin(), &self.name, self.settings.clone(), spool, self.clock.ages())
     }
 
     /// Starts again from the stored state, like a new leader.

@@ -1,6 +1,7 @@
 //! Lets other keys pass a busy one when the sink itself is the bottleneck. Deferring that backlog would cost throughput,
 //! so a second cursor runs ahead of the read position, and takes only the records of the other keys.
 
+use tokio::time::{Instant, Duration};
 use super::{NO_KEY, Window};
 use crate::sink::render::Renderer;
 use rollcall_inbox::SpoolPosition;
@@ -9,7 +10,7 @@ use rollcall_types::EncodedRecord;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// Records keep the order of the spool until they are this old.
-const LAG_MIN_MS: u64 = 200;
+const LAG_MIN: Duration = Duration::from_millis(200);
 /// A key is busy if it has this fraction of the ready records or of a page, and at least this much memory.
 const BUSY_DIVISOR: usize = 8;
 const BUSY_READY_BYTES_MIN: usize = 64 << 10;
@@ -51,12 +52,12 @@ impl Lookahead {
 }
 
 impl Window {
-    pub(in crate::sink) fn update_busy_keys(&mut self, unix_ms: u64) {
+    pub(in crate::sink) fn update_busy_keys(&mut self, now: Instant) {
         let end = self.read_position.sequence;
         let mut ready = self.ready.range(..end).filter_map(|at| self.pending.get(at)).peekable();
         let first = ready.peek().map_or(end, |one| one.start.sequence);
         self.lookahead.busy.retain(|_, last| *last >= first);
-        if ready.peek().is_some_and(|one| unix_ms >= one.record.record.id.unix_ms() + LAG_MIN_MS) {
+        if ready.peek().is_some_and(|one| now.into_std() >= one.record.received_at + LAG_MIN) {
             self.lookahead.find_busy(
                 ready.take(READY_SAMPLE_RECORDS).map(|one| (one.key, one.start.sequence, one.held_bytes())),
                 BUSY_READY_BYTES_MIN,

@@ -6,7 +6,7 @@ use super::{
     fleet::FleetKind,
 };
 use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, resource::derived_schema};
-use rollcall_cluster::ResourceKey;
+use rollcall_cluster::{MUTE_KIND, ResourceKey};
 use rollcall_contracts::Role;
 use rollcall_fleets::{AlertCondition, FLEETS_FORMAT, MUTES_MAX, Mute};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub struct AlertMuteBody {
 }
 
 impl AlertMuteBody {
-    fn mute(&self) -> Result<Mute, InvalidResource> {
+    pub(super) fn mute(&self) -> Result<Mute, InvalidResource> {
         let pattern = self.client_id_pattern.as_deref().map(|text| parse_pattern("client_id_pattern", text));
         Ok(Mute {
             fleet: self.fleet.clone(),
@@ -47,6 +47,7 @@ impl AlertMuteBody {
             client_id: self.client_id.clone(),
             client_id_pattern: pattern.transpose()?,
             until_ms: self.expires_at,
+ tag: 0,
         })
     }
 
@@ -67,7 +68,7 @@ impl AlertMuteBody {
 pub struct AlertMuteKind;
 
 impl ResourceKind for AlertMuteKind {
-    const PATH: &'static str = "alert-mutes";
+    const PATH: &'static str = MUTE_KIND;
     const SINGULAR: &'static str = "alert mute";
     const DESCRIPTION: &'static str = "Keeps alerts from being raised as events, for example during maintenance.";
     const WRITE_ROLE: Role = Role::Operator;

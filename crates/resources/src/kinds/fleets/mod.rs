@@ -10,8 +10,8 @@ pub use alert_rule::AlertRuleKind;
 pub use fleet::FleetKind;
 
 use crate::{ResourceKind as _, ResourceSnapshot};
-use rollcall_cluster::Resources;
-use rollcall_fleets::Definitions;
+use rollcall_cluster::{Resources, StoredResource};
+use rollcall_fleets::{Definitions, Mute};
 
 /// Returns a counter that increases with every change of a fleet, alert rule or mute. It is 0 before the first.
 #[must_use]
@@ -24,10 +24,16 @@ pub fn fleet_definitions_revision(resources: &Resources) -> u64 {
 #[must_use]
 pub fn fleet_definitions(resources: &Resources) -> Definitions {
     let snapshot = ResourceSnapshot::new(resources.clone());
+    let mutes = resources.of_kind(AlertMuteKind::PATH).into_iter().flat_map(|set| set.by_name().values());
     Definitions {
         revision: fleet_definitions_revision(resources),
         fleets: snapshot.compiled::<FleetKind>().to_vec(),
         rules: snapshot.compiled::<AlertRuleKind>().to_vec(),
-        mutes: snapshot.compiled::<AlertMuteKind>().to_vec(),
+        mutes: mutes.filter_map(tagged_mute).collect(),
     }
+}
+
+fn tagged_mute(stored: &StoredResource) -> Option<Mute> {
+    let body: alert_mute::AlertMuteBody = serde_json::from_str(&stored.content.body.0).ok()?;
+    Some(Mute { tag: stored.tag, ..body.mute().ok()? })
 }

@@ -1,0 +1,39 @@
+//! Ends block rules, API tokens and mutes at their deadlines.
+
+use crate::{ApiToken, BlockRule, ClusterState, DURATIONS_FORMAT, EndTime, MUTE_KIND};
+use rollcall_types::ClusterTime;
+
+impl ClusterState {
+    #[must_use]
+    pub fn deadline(&self, end: Option<EndTime>) -> Option<ClusterTime> {
+        end.map(|end| self.written_offsets.deadline(end, &self.real_time))
+    }
+
+    #[must_use]
+    pub fn has_ended(&self, end: Option<EndTime>, now: ClusterTime) -> bool {
+        self.deadline(end).is_some_and(|deadline| deadline <= now)
+    }
+
+    pub(crate) fn set_wall_clock_offset(&mut self, ahead_ms: i64) {
+        if self.format_version_in_use() >= DURATIONS_FORMAT {
+            let rules = self.access.block_rules().values().filter_map(BlockRule::end);
+            let tokens = self.access.tokens().values().filter_map(ApiToken::end);
+            let mutes = self.resources.of_kind(MUTE_KIND).into_iter().flat_map(|set| set.by_name().values());
+            let tags = rules.chain(tokens).map(|end| end.tag).chain(mutes.map(|mute| mute.tag));
+            self.written_offsets.keep(tags, &self.real_time);
+        }
+        self.real_time.record_offset(self.time, ahead_ms);
+    }
+
+    pub(crate) fn remove_expired(&mut self) {
+        // In earlier formats a deadline moves with the wall clock, which may be set back. Both clocks must then agree.
+        let is_fixed = self.format_version_in_use() >= DURATIONS_FORMAT;
+        let has_ended = |end: EndTime| {
+            self.written_offsets.deadline(end, &self.real_time) <= self.time
+                && (is_fixed || end.at.unix_ms() <= self.time.0)
+        };
+        if self.access.remove_ended(has_ended) {
+            self.access_revision += 1;
+        }
+    }
+}
