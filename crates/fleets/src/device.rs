@@ -1,7 +1,7 @@
 //! What a partition stores per member. Keep it small, because there may be millions.
 
 use crate::{catalog::FleetSet, counts::DeviceState, rules::OpenAlert, silence::Silence};
-use rollcall_types::{ClusterTime, RealTime};
+use rollcall_types::{ClusterTime};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU64;
 
@@ -66,9 +66,9 @@ impl RecentDisconnects {
         self.counts[..BUCKETS - self.expired(now)].iter().copied().map(u32::from).sum()
     }
 
-    pub(crate) fn convert_to_wall_clock(&mut self, real_time: &RealTime) {
+    pub(crate) fn shift(&mut self, shift_ms: i64) {
         let middle = ClusterTime(u64::from(self.newest_bucket) * BUCKET_MS + BUCKET_MS / 2);
-        self.newest_bucket = bucket(real_time.to_wall_clock(middle));
+        self.newest_bucket = bucket(middle.shifted(shift_ms));
     }
 
     fn expired(&self, now: ClusterTime) -> usize {

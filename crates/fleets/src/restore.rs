@@ -5,16 +5,16 @@ use crate::{
     device::RecentDisconnects,
     state::{DEVICES_PER_STEP, FleetState},
 };
-use rollcall_types::{ClusterTime, RealTime};
+use rollcall_types::{ClusterTime};
 
 /// A part ends once its client ids and symptoms reach about this size.
 const PART_BYTES: usize = 512 << 10;
 
 impl FleetState {
-    /// The same state always gives the same commands, so an interrupted restore can repeat them. Times are converted to
-    /// wall-clock time, from which the new cluster's time starts.
+    /// The same state always gives the same commands, so an interrupted restore can repeat them. All times are shifted
+    /// by `shift_ms`.
     #[must_use]
-    pub fn into_restored(self, real_time: &RealTime) -> Vec<FleetCommand> {
+    pub fn into_restored(self, shift_ms: i64) -> Vec<FleetCommand> {
         if !self.is_active() {
             return Vec::new();
         }
@@ -22,12 +22,12 @@ impl FleetState {
         // The new cluster has its own revisions.
         catalog.revision = 0;
         catalog.invalidate();
-        catalog.former.iter_mut().for_each(|(_, until)| *until = real_time.to_wall_clock(*until));
+        catalog.former.iter_mut().for_each(|(_, until)| *until = until.shifted(shift_ms));
         rules.evaluated_at = ClusterTime(0);
         for known in &mut rules.all {
             known.outages = Default::default();
-            known.created_at = real_time.to_wall_clock(known.created_at);
-            known.breached_since = known.breached_since.map(|since| real_time.to_wall_clock(since));
+            known.created_at = known.created_at.shifted(shift_ms);
+            known.breached_since = known.breached_since.map(|since| since.shifted(shift_ms));
         }
         let mut commands = vec![FleetCommand::RestoreDefinitions { catalog, rules }];
         let notable = members.devices.into_iter().filter(|(_, device)| {
@@ -40,9 +40,9 @@ impl FleetState {
                 && bytes < PART_BYTES
                 && let Some((client_id, mut device)) = notable.next()
             {
-                device.recent.convert_to_wall_clock(real_time);
+                device.recent.shift(shift_ms);
                 if let Some(symptoms) = &mut device.symptoms {
-                    symptoms.disconnects.iter_mut().for_each(|at| *at = real_time.to_wall_clock(*at));
+                    symptoms.disconnects.iter_mut().for_each(|at| *at = at.shifted(shift_ms));
                     // The device may have published after the backup.
                     symptoms.silence = None;
                     bytes += 32 * symptoms.alerts.len() + 8 * symptoms.disconnects.len();

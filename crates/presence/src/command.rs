@@ -193,6 +193,8 @@ pub enum MaintenanceStep {
         /// Real time minus cluster time, in milliseconds.
         ahead_ms: i64,
     },
+    /// Makes a client's record agree with its restored inbox. Since format version 9.
+    AdoptInbox(Box<crate::RestoredInbox>),
 }
 
 impl MaintenanceStep {
@@ -203,6 +205,7 @@ impl MaintenanceStep {
             MaintenanceStep::Fence { .. } | MaintenanceStep::FireWills { .. } | MaintenanceStep::Forget { .. } => 1,
             MaintenanceStep::BoundFeed { .. } => 3,
             MaintenanceStep::RealTime { .. } => 5,
+ MaintenanceStep::AdoptInbox(_) => 9,
         }
     }
 }

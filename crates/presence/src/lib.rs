@@ -56,7 +56,7 @@ pub use takeover_wills::{
 };
 pub use timeline::{ObservedTransition, PartitionLimits};
 pub use tool_ids::is_tool_client_id;
-pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient};
+pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient, RestoredInbox};
 pub use transitions::will::PendingWill;
 pub use watches::{WatchChange, Watches};
 pub use will_owner::{WILL_OWNER_FORMAT_VERSION, set_will_owner, split_will_owner};

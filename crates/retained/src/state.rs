@@ -53,7 +53,7 @@ pub(crate) struct StoredMessage {
     payload: Box<[u8]>,
     qos: QoS,
     pub(crate) properties: MessageProperties,
-    expires_at: Option<ClusterTime>,
+    pub(crate) expires_at: Option<ClusterTime>,
     #[serde(skip)]
     pub(crate) stored_at: StoredAt,
 }

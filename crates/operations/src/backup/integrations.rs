@@ -10,7 +10,7 @@ use rollcall_types::BackupId;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
-fn resources(steps: &[RestoreStep]) -> impl Iterator<Item = (&ResourceKey, &StoredResource)> {
+pub(super) fn resources(steps: &[RestoreStep]) -> impl Iterator<Item = (&ResourceKey, &StoredResource)> {
     let items = steps.iter().flat_map(|step| match step {
         RestoreStep::Accounts { items, .. } => items.as_slice(),
         _ => &[],

@@ -5,3 +5,4 @@ pub mod create;
 mod in_transit;
 mod integrations;
 pub(crate) mod restore;
+mod warnings;

@@ -10,28 +10,22 @@
 //!
 //! Uploading the same file again resumes an aborted restore.
 
-use crate::backup::integrations;
+use crate::backup::{integrations, warnings};
 use bytes::Bytes;
 use rand::Rng as _;
 use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader};
-use rollcall_cluster::{
-    Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, FIRST_ADOPTED_FORMAT, LivenessChange,
-    RestoreStep,
-};
+use rollcall_cluster::{DURATIONS_FORMAT, Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, FIRST_ADOPTED_FORMAT, LivenessChange,
+    RestoreStep};
 use rollcall_contracts::{
     ChunkStream, ClientListQuery, DeviceIdentities as _, InboxLog as _, RestoreError, RestoreOptions, RestoreSummary,
     RetainedPosition, RetainedStore as _,
 };
 use rollcall_fleets::{FLEETS_FORMAT, FleetCommand};
 use rollcall_identities::{IDENTITIES_FORMAT, IdentityPageQuery, IdentityState};
-use rollcall_inbox::{
-    InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SOURCE_STATE_FORMAT, SpoolChange,
-};
-use rollcall_raft::{
-    Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part,
-    decode_source_state, partition_parts,
-};
-use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId};
+use rollcall_inbox::{RestoredSession, InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SOURCE_STATE_FORMAT, SpoolChange};
+use rollcall_raft::{RestoreClocks, Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part,
+    decode_source_state, partition_parts};
+use rollcall_types::{WallTime, BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -85,7 +79,8 @@ impl RestoreJob {
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
-        let steps: Vec<_> = decode_blocking(move || Ok(account_steps(head.id, &state)?.1.collect())).await?;
+        let (cluster_offset_ms, steps) =
+decode_blocking(move || account_steps(head.id, &state).map(|(offset, steps)| (offset, Vec::from_iter(steps)))).await?;
         self.wait_for_format(steps.iter().map(RestoreStep::format_version).max().unwrap_or_default()).await?;
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
@@ -96,6 +91,10 @@ impl RestoreJob {
             warnings: integrations::status_warnings(&steps, began_at.0),
             ..RestoreSummary::default()
         };
+        restored.warnings.extend(warnings::about_alerts(&steps, head.taken_at.0));
+        let clocks = RestoreClocks { cluster_offset_ms, now: WallTime::from_unix_ms(began_at.0) };
+        let adopts_inboxes = head.has_sessions && self.wait_for_format(DURATIONS_FORMAT).await.is_ok();
+        let mut expired = warnings::Expired::default();
         let sinks = integrations::sinks_to_resync(&steps);
         // An interrupted attempt may have begun to disable them. This one then finishes that.
         let disables = options.disable_integrations || begun.next_access_part as usize > steps.len();
@@ -108,13 +107,19 @@ impl RestoreJob {
         while let Some(part) = parts.next().await? {
             match part {
                 BackupPart::Header(_) | BackupPart::End => {}
-                BackupPart::Sessions { group, part } => self.restore_sessions(group, part, &mut restored).await?,
+                BackupPart::Sessions { group, part } => {
+let sessions = self.restore_sessions(group, part, &mut restored, &mut expired).await?;
+if adopts_inboxes {
+let adopted = self.replication.restore().adopt_inboxes(head.id, &sessions, PART_TIMEOUT).await;
+adopted.map_err(|_| RestoreError::Unavailable)?;
+}}
                 BackupPart::Group { group, state, .. } => {
                     let partition = group.as_partition().ok_or(RestoreError::Damaged)?;
-                    self.restore_partition(&begun, partition, state, &mut restored).await?;
+                    self.restore_partition(&begun, partition, state, clocks, &mut restored).await?;
                 }
             }
         }
+        restored.warnings.extend(expired.warning(began_at.0.saturating_sub(head.taken_at.0)));
         self.request_resyncs(&sinks, head.partitions).await?;
         self.complete(&begun).await?;
         Ok(restored)
@@ -230,11 +235,12 @@ impl RestoreJob {
         begun: &ActiveRestore,
         partition: PartitionId,
         state: Vec<u8>,
+ clocks: RestoreClocks,
         totals: &mut RestoreSummary,
     ) -> Result<(), RestoreError> {
         let backup = begun.backup;
         let next = begun.next_partition_parts.get(usize::from(partition.0)).copied().unwrap_or_default();
-        let (time, parts, rest) = decode_blocking(move || partition_parts(backup, &state)).await?;
+        let (time, parts, rest) = decode_blocking(move || partition_parts(backup, &state, clocks)).await?;
         for part in parts {
             totals.clients += part.clients.len() as u64;
             totals.messages += part.messages.len() as u64;
@@ -288,14 +294,17 @@ impl RestoreJob {
         group: InboxGroup,
         part: Vec<u8>,
         totals: &mut RestoreSummary,
-    ) -> Result<(), RestoreError> {
+        expired: &mut warnings::Expired,
+    ) -> Result<Vec<RestoredSession>, RestoreError> {
         let log = self.replication.inboxes();
         if !log.groups().contains(&group) {
             return Err(RestoreError::Damaged);
         }
         let now = self.replication.groups().cluster().replica().real_now();
-        let (part, source) =
+        let ((part, [sessions, messages]), source) =
             decode_blocking(move || Ok((decode_sessions_part(&part, now)?, decode_source_state(&part)?))).await?;
+        expired.sessions += sessions;
+        expired.messages += messages;
         // A cluster that keeps an older format runs its sources without a stored state.
         if let Some((name, state)) = source
             && self.wait_for_format(SOURCE_STATE_FORMAT).await.is_ok()
@@ -308,7 +317,9 @@ impl RestoreJob {
         }
         totals.sessions += part.sessions.len() as u64;
         totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
-        self.propose_to_inboxes(group, InboxMaintenance::Restore(Box::new(part))).await
+        let sessions = part.sessions.clone();
+        self.propose_to_inboxes(group, InboxMaintenance::Restore(Box::new(part))).await?;
+Ok(sessions)
     }
 
     /// Has the status of every client exported again. This includes those that were offline in the backup: they may have

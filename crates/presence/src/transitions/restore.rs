@@ -3,8 +3,8 @@
 //!
 //! The caller reads the backup file and decides which parts to apply, and in which order.
 
-use crate::{PartitionState, Record, record::Presence, will_schedule::ScheduledWill};
-use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Will};
+use crate::{PartitionState, Record, SESSION_NEVER_EXPIRES_S, UnpackedConnectionDetails, record::Presence, will_schedule::ScheduledWill};
+use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Will, ClusterTime, DisconnectReason, Owner, Protocol};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -22,27 +22,91 @@ pub struct RestoredClient {
     will: Option<Box<Will>>,
 }
 
+/// A session that an inbox group has restored. This type is stored since format 9.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RestoredInbox {
+    pub client_id: ClientId,
+    pub username: String,
+    /// The epoch of the session's last connection.
+    pub epoch: Epoch,
+    pub node: NodeId,
+    pub expiry_s: u32,
+    pub expires_in_ms: u64,
+}
+
+/// A record keeps the exact time of its disconnect, unless its session would end this much before its inbox.
+const EXPIRY_TOLERANCE_MS: u64 = 2_000;
+
+impl RestoredInbox {
+    fn new_record(&self, at: ClusterTime) -> Record {
+        let details = UnpackedConnectionDetails {
+            connected_at: at,
+            prev_epoch: None,
+            username: self.username.as_str().into(),
+            peer: "".into(),
+            session_expiry_s: self.expiry_s,
+            keep_alive_s: 0,
+            // The inbox does not know the version.
+            protocol: Protocol::V5,
+            clean_start: false,
+        };
+        let owner = Owner { node: self.node, incarnation: Incarnation(0) };
+        let presence = Presence::Offline { at, reason: DisconnectReason::NodeLost, will_due: None };
+        Record { epoch: self.epoch, owner, facts: details.into(), presence, session: Epoch(0) }
+    }
+}
+
 impl PartitionState {
-    /// Converts the state for a restore. Returns the last issued epoch and the clients, with their times in real
-    /// (wall-clock) time. Online clients are disconnected as if their node had failed at the time of the backup, which
+    /// Makes the client's record resume the session for as long as its inbox exists. A backup reads the inboxes after
+    /// the partitions, so the record can be missing or outdated.
+    pub(crate) fn adopt_inbox(&mut self, inbox: RestoredInbox) {
+        let offline_ms = (u64::from(inbox.expiry_s) * 1000).saturating_sub(inbox.expires_in_ms);
+        let never_expires = inbox.expiry_s == SESSION_NEVER_EXPIRES_S;
+        let left_at = ClusterTime(self.time().0.saturating_sub(if never_expires { 0 } else { offline_ms }));
+        let known = self.records.get(inbox.client_id.as_str()).cloned();
+        if known.as_ref().is_some_and(|known| known.online() || known.epoch > inbox.epoch) {
+            return;
+        }
+        let will = known.as_ref().and_then(|known| self.wills.take(known.will_due()?, known.epoch));
+        let known = known.filter(|known| known.username() == inbox.username);
+        let mut record = known.unwrap_or_else(|| inbox.new_record(left_at));
+        record.epoch = inbox.epoch;
+        if record.session_expiry_s() != inbox.expiry_s {
+            record.change_session_expiry(inbox.expiry_s);
+        }
+        if let Presence::Offline { at, .. } = &mut record.presence
+            && !never_expires
+        {
+            if left_at.since(*at) > EXPIRY_TOLERANCE_MS {
+                *at = left_at;
+            }
+            self.forgetting.record_offline(*at);
+        }
+        if let Some((due, will)) = record.will_due().zip(will) {
+            self.wills.schedule(due, record.epoch, will);
+        }
+        self.records.insert(inbox.client_id, record);
+    }
+
+    /// Converts the state for a restore. Returns the last issued epoch and the clients, with all their times shifted
+    /// by `shift_ms`. Online clients are disconnected as if their node had failed at the time of the backup, which
     /// also schedules their wills.
-    pub fn into_restored(mut self) -> (Epoch, impl Iterator<Item = RestoredClient>) {
+    pub fn into_restored(mut self, shift_ms: i64) -> (Epoch, impl Iterator<Item = RestoredClient>) {
         let online = self.records.values().filter(|record| record.online());
         let nodes: BTreeSet<NodeId> = online.map(|record| record.owner.node).collect();
         for node in nodes {
             self.fence(node, Incarnation(u64::MAX));
         }
-        let PartitionState { last_epoch, records, mut wills, takeover_wills, real_time, .. } = self;
+        let PartitionState { last_epoch, records, mut wills, takeover_wills, .. } = self;
         let clients = records.into_entries().map(move |(client_id, mut record)| {
             let waiting = record.will_due().and_then(|due| wills.take(due, record.epoch));
             // A record has one scheduled will, so the client's latest will stands for the earlier ones.
             let unconfirmed = takeover_wills.kept_of(&client_id).next_back().map(|(_, kept)| kept.will.clone());
             let will = waiting.map(|waiting| waiting.will).or(unconfirmed);
             record.session = Epoch(0);
-            // Times are converted to wall-clock time, because the new cluster's time starts from the wall clock.
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {
-                *at = real_time.to_wall_clock(*at);
-                *will_due = will_due.map(|due| real_time.to_wall_clock(due)).or(will.is_some().then_some(*at));
+                *at = at.shifted(shift_ms);
+                *will_due = will_due.map(|due| due.shifted(shift_ms)).or(will.is_some().then_some(*at));
             }
             RestoredClient { client_id, record, will }
         });

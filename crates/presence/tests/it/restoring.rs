@@ -1,10 +1,8 @@
 //! What a partition takes over from another cluster's.
 
 use crate::world::{World, claim, details, owner, release, will};
-use rollcall_presence::{
-    MaintenanceStep, Operation, Outcome, RESTORED_EPOCHS_SKIPPED, RestoredClient, Transition,
-    invariants::{InvariantCheckpoint, check, check_incremental},
-};
+use rollcall_presence::{ClaimDetails, RestoredInbox, MaintenanceStep, Operation, Outcome, RESTORED_EPOCHS_SKIPPED, RestoredClient, Transition,
+    invariants::{InvariantCheckpoint, check, check_incremental}};
 use rollcall_types::{DisconnectReason, Epoch};
 
 /// One client online with a will, one offline, one whose will waits.
@@ -30,7 +28,7 @@ fn old() -> World {
 
 /// A new partition with all of it.
 fn restored(old: World) -> World {
-    let (last, clients) = old.state.into_restored();
+    let (last, clients) = old.state.into_restored(0);
     let clients: Vec<RestoredClient> = clients.collect();
     let sent: Vec<RestoredClient> = postcard::from_bytes(&postcard::to_allocvec(&clients).unwrap()).unwrap();
     assert_eq!(sent, clients);
@@ -81,9 +79,42 @@ fn epochs_after_a_restore_exceed_all_earlier_ones() {
 fn the_invariant_checkpoint_resets_after_an_epoch_jump() {
     let mut new = World::new(10);
     let mut watch = InvariantCheckpoint::new(&new.state);
-    let (last, clients) = old().state.into_restored();
+    let (last, clients) = old().state.into_restored(0);
     new.state.restore(last, clients.collect());
     let violation = check_incremental(&mut watch, &new.state).unwrap_err();
     assert_eq!(violation.name, "epochs_only_grow");
     check_incremental(&mut watch, &new.state).unwrap();
+}
+
+fn inbox(id: &str, epoch: u64) -> MaintenanceStep {
+    let (claimed, node) = (details(id), owner(2, 5).node);
+    let (client_id, username, epoch) = (claimed.client_id, claimed.username, Epoch(epoch));
+    MaintenanceStep::AdoptInbox(Box::new(RestoredInbox { client_id, username, epoch, node, expiry_s: 3_600, expires_in_ms: 60_000 }))
+}
+
+#[test]
+fn a_restored_inbox_is_resumed_although_its_record_was_missing_outdated_or_expired() {
+    for (id, epoch) in [("unknown", 4), ("offline", 5), ("online", 6), ("waits", 3)] {
+        for (after_ms, resumes) in [(59_000, true), (60_000, false)] {
+            let mut new = restored(old());
+            new.now = 10_000_000;
+            new.housekeep(inbox(id, epoch));
+            new.housekeep(inbox(id, epoch));
+            check(&new.state).unwrap();
+            assert!(new.state.record("online").unwrap().has_will());
+            new.now += after_ms;
+            let claim = Operation::SessionClaim(Box::new(ClaimDetails { clean_start: false, ..details(id) }));
+            let Outcome::SessionClaimed { session, .. } = new.operate(owner(1, 1), claim) else { panic!() };
+            assert_eq!(session == Epoch(0), resumes, "{id} after {after_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn an_inbox_from_before_the_last_claim_changes_no_record() {
+    let mut new = restored(old());
+    let before = new.state.record("offline").cloned();
+    new.housekeep(inbox("offline", 1));
+    assert_eq!(new.state.record("offline").cloned(), before);
+    rollcall_test_stored_bytes::hold_in(9, "adopt-inbox", &[("a restored inbox", inbox("car", 4))]);
 }

@@ -33,7 +33,7 @@ fn a_session_outlives_its_node_and_record_retention_until_it_expires() {
 fn a_restored_session_continues_under_epoch_0() {
     let (mut old, mut new) = (World::new(100), World::new(100));
     assert_eq!(session(&mut old, 1, "a"), 1);
-    let (last_epoch, clients) = old.state.into_restored();
+    let (last_epoch, clients) = old.state.into_restored(0);
     new.state.restore(last_epoch, clients.collect());
     new.restore();
     assert_eq!([1, 2].map(|node| session(&mut new, node, "a")), [0, 0]);

@@ -137,7 +137,7 @@ fn the_unconfirmed_wills_of_one_client_are_bounded() {
 #[test]
 fn a_restore_fires_the_clients_latest_will() {
     for (next_will, fired) in [(None, QoS::AtLeastOnce), (Some(QoS::ExactlyOnce), QoS::ExactlyOnce)] {
-        let (last_epoch, clients) = taken_over(next_will).state.into_restored();
+        let (last_epoch, clients) = taken_over(next_will).state.into_restored(0);
         let mut world = World::new(100);
         world.state.restore(last_epoch, clients.collect());
         world.restore();

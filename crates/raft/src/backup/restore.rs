@@ -13,7 +13,7 @@ use rollcall_fleets::FleetCommand;
 use rollcall_identities::IdentityState;
 use rollcall_presence::RestoredClient;
 use rollcall_retained::RestoredMessage;
-use rollcall_types::{BackupId, ClusterTime};
+use rollcall_types::{WallTime, BackupId, ClusterTime};
 use serde::Serialize;
 
 /// What is restored after a partition's numbered parts, in this order.
@@ -22,19 +22,40 @@ pub struct RestoredSeparately {
     pub fleets: Vec<FleetCommand>,
 }
 
+/// Relates the times in a backup to the new cluster's time, which starts from its wall clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreClocks {
+    /// How far the wall clock was ahead of the old cluster group's time, at the backup.
+    pub cluster_offset_ms: i64,
+    pub now: WallTime,
+}
+
+impl RestoreClocks {
+    /// Returns one shift for all times of a partition, which keeps the durations between them. An idle partition's own
+    /// offset can be that of a clock that was corrected since. Of the two offsets, the greater one expires nothing early,
+    /// but a state cannot be from the future.
+    fn shift_ms(self, state_time: ClusterTime, own_offset_ms: i64) -> i64 {
+        let greater = own_offset_ms.max(self.cluster_offset_ms);
+        let is_possible = state_time.shifted(greater).0 <= self.now.unix_ms();
+        if is_possible { greater } else { own_offset_ms.min(self.cluster_offset_ms) }
+    }
+}
+
 /// Splits a partition's backed-up state into ordered parts, and returns them with the cluster time of that state and
 /// the data that is restored separately. Fails if `state` cannot be decoded.
 pub fn partition_parts(
     backup: BackupId,
     state: &[u8],
+    clocks: RestoreClocks,
 ) -> Result<(ClusterTime, impl Iterator<Item = RestorePart> + Send + use<>, RestoredSeparately), String> {
     let Partition { presence, retained, identities, fleets, .. } =
         Partition::decode(state).map_err(|e| e.to_string())?;
-    let time = presence.time();
-    let fleets = fleets.into_restored(presence.real_time());
-    let (last_epoch, clients) = presence.into_restored();
+    let shift_ms = clocks.shift_ms(presence.time(), presence.real_time().offset_ms());
+    let time = presence.time().shifted(shift_ms);
+    let fleets = fleets.into_restored(shift_ms);
+    let (last_epoch, clients) = presence.into_restored(shift_ms);
     let mut items =
-        clients.map(PartitionItem::Client).chain(retained.into_restored().map(PartitionItem::Message)).peekable();
+        clients.map(PartitionItem::Client).chain(retained.into_restored(shift_ms).map(PartitionItem::Message)).peekable();
     let mut number = 0;
     let mut over = false;
     let rest = std::iter::from_fn(move || {
@@ -68,14 +89,13 @@ enum PartitionItem {
 }
 
 /// Splits the users in the cluster group's backed-up state into an ordered list of restore commands, and returns them
-/// with the cluster time of that state. Fails if `state` cannot be decoded.
+/// with [`RestoreClocks::cluster_offset_ms`]. Fails if `state` cannot be decoded.
 pub fn account_steps(
     backup: BackupId,
     state: &[u8],
-) -> Result<(ClusterTime, impl Iterator<Item = RestoreStep> + Send + use<>), String> {
+) -> Result<(i64, impl Iterator<Item = RestoreStep> + Send + use<>), String> {
     let state = ClusterState::decode(state).map_err(|e| e.to_string())?;
-    let time = state.time();
-    Ok((time, split_into_steps(backup, state.into_restore_items())))
+    Ok((state.real_time().offset_ms(), split_into_steps(backup, state.into_restore_items())))
 }
 
 fn split_into_steps(
@@ -147,7 +167,7 @@ mod tests {
     #[test]
     fn a_large_state_is_split_into_bounded_parts_without_loss_or_duplicates() {
         let old = keeping(20);
-        let (_, parts, _) = partition_parts(BACKUP, &old.encode().unwrap()).unwrap();
+        let (_, parts, _) = partition_parts(BACKUP, &old.encode().unwrap(), Default::default()).unwrap();
         let parts: Vec<RestorePart> = parts.collect();
         assert!(parts.len() > 4, "{}", parts.len());
         let mut new = empty();
@@ -161,18 +181,18 @@ mod tests {
         }
         assert_eq!((new.retained.len(), new.retained.bytes()), (20, old.retained.bytes()));
         // The same file gives the same parts: another node goes on where this one broke off.
-        let (_, again, _) = partition_parts(BACKUP, &old.encode().unwrap()).unwrap();
+        let (_, again, _) = partition_parts(BACKUP, &old.encode().unwrap(), Default::default()).unwrap();
         assert!(again.eq(parts));
     }
 
     #[test]
     fn an_empty_state_has_a_last_part_too() {
-        let (_, parts, _) = partition_parts(BACKUP, &empty().encode().unwrap()).unwrap();
+        let (_, parts, _) = partition_parts(BACKUP, &empty().encode().unwrap(), Default::default()).unwrap();
         let lasts: Vec<bool> = parts.map(|part| part.last).collect();
         assert_eq!(lasts, [false, true]);
         let (_, mut steps) = account_steps(BACKUP, &ClusterState::default().encode().unwrap()).unwrap();
         assert_eq!(steps.next(), None);
-        assert!(partition_parts(BACKUP, b"").is_err() && account_steps(BACKUP, b"\x09").is_err());
+        assert!(partition_parts(BACKUP, b"", RestoreClocks::default()).is_err() && account_steps(BACKUP, b"\x7f").is_err());
     }
 
     #[test]
@@ -190,5 +210,14 @@ mod tests {
             other => panic!("{other:?}"),
         });
         assert!(flattened.eq(items));
+    }
+
+    #[test]
+    fn a_corrected_clock_error_does_not_shift_restored_times() {
+        let shift = |own, cluster_offset_ms| {
+            RestoreClocks { cluster_offset_ms, now: WallTime::from_unix_ms(10_000) }.shift_ms(ClusterTime(9_000), own)
+        };
+        assert_eq!([shift(-7_200, 0), shift(7_200, 0), shift(0, -7_200)], [0; 3]);
+        assert_eq!([shift(500, 500), shift(500, 0), shift(-500, -500)], [500, 500, -500]);
     }
 }

@@ -1,6 +1,7 @@
 //! Proposes the parts of a backup to a partition's leader from any node. Each part is retried until its outcome is
 //! known, which is safe because parts are numbered.
 
+use rollcall_inbox::{RestoredSession};
 use crate::{
     config::{FORWARD_HOPS_MAX, PROPOSE_ATTEMPT_TIMEOUT, RESTORE_COMMAND_VERSION, RETRY_DELAY},
     groups::{
@@ -15,12 +16,12 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message as _;
-use rollcall_presence::{MaintenanceStep, PartitionCommand};
+use rollcall_presence::{RestoredInbox, MaintenanceStep, PartitionCommand};
 use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
 use rollcall_retained::{ORIGINS_FORMAT, RestoredMessage, RetainedCommand};
-use rollcall_types::{ClusterTime, GroupId, Incarnation, NodeId, PartitionId};
+use rollcall_types::{BackupId, ClusterTime, GroupId, Incarnation, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// One part of a backup to restore. The same log entry first advances the cluster time and applies the fences.
@@ -44,6 +45,9 @@ pub struct RestoreClient {
     groups: Arc<Groups>,
 }
 
+/// The inboxes follow the proposal on the wire, since format 9.
+type Request = (RestoreProposal, Option<Vec<RestoredInbox>>);
+
 enum AttemptResult {
     Outcome(RestoreOutcome),
     Redirect(NodeId),
@@ -66,6 +70,35 @@ impl RestoreClient {
         if !self.groups.can_write_format(ORIGINS_FORMAT) {
             proposal.part.messages.iter_mut().for_each(RestoredMessage::remove_origin);
         }
+        self.propose(partition, &(proposal, None), deadline).await
+    }
+
+    /// Makes the client records agree with restored sessions. It needs format 9, and can be repeated.
+    pub async fn adopt_inboxes(
+        &self,
+        backup: BackupId,
+        sessions: &[RestoredSession],
+        deadline: Duration,
+    ) -> Result<(), RestoreUnavailable> {
+        let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+        for &RestoredSession { ref client_id, ref username, epoch, node, expiry_s, expires_in_ms, .. } in sessions {
+            let inboxes = by_partition.entry(self.groups.partition_of(client_id)).or_default();
+            let (client_id, username) = (client_id.clone(), username.to_string());
+            inboxes.push(RestoredInbox { client_id, username, epoch, node, expiry_s, expires_in_ms });
+        }
+        for (partition, inboxes) in by_partition {
+            let empty = RestoreProposal { min_time: ClusterTime(0), fences: Vec::new(), part: RestorePart::first(backup) };
+            self.propose(partition, &(empty, Some(inboxes)), deadline).await?;
+        }
+        Ok(())
+    }
+
+    async fn propose(
+        &self,
+        partition: PartitionId,
+        proposal: &Request,
+        deadline: Duration,
+    ) -> Result<RestoreOutcome, RestoreUnavailable> {
         let until = Instant::now() + deadline;
         let group = GroupId::partition(partition);
         let mut target = None;
@@ -74,7 +107,7 @@ impl RestoreClient {
             let tried = match to {
                 None => AttemptResult::Unavailable,
                 Some(to) if to == self.groups.me() => self.propose_local(partition, proposal.clone()).await,
-                Some(to) => self.propose_remote(to, group, &proposal, until).await,
+                Some(to) => self.propose_remote(to, group, proposal, until).await,
             };
             match tried {
                 AttemptResult::Outcome(outcome) => return Ok(outcome),
@@ -91,11 +124,13 @@ impl RestoreClient {
         Err(RestoreUnavailable)
     }
 
-    async fn propose_local(&self, partition: PartitionId, proposal: RestoreProposal) -> AttemptResult {
+    async fn propose_local(&self, partition: PartitionId, (proposal, inboxes): Request) -> AttemptResult {
         let Some(hosted) = self.groups.replica_of(partition) else { return AttemptResult::Unavailable };
         let RestoreProposal { min_time, fences, part } = proposal;
         let at = hosted.replica().now().max(min_time);
-        let housekeeping = fences.into_iter().map(|(node, up_to)| MaintenanceStep::Fence { node, up_to }).collect();
+        let fences = fences.into_iter().map(|(node, up_to)| MaintenanceStep::Fence { node, up_to });
+let adoptions = inboxes.into_iter().flatten().map(|inbox| MaintenanceStep::AdoptInbox(Box::new(inbox)));
+let housekeeping = fences.chain(adoptions).collect();
         let presence = PartitionCommand { at, batches: Vec::new(), housekeeping };
         let entry = PartitionEntry {
             presence,
@@ -119,10 +154,10 @@ impl RestoreClient {
         &self,
         to: NodeId,
         group: GroupId,
-        proposal: &RestoreProposal,
+        (proposal, inboxes): &Request,
         until: Instant,
     ) -> AttemptResult {
-        let Ok(bytes) = payload::encode_as(RESTORE_COMMAND_VERSION, proposal) else {
+        let Ok(bytes) = payload::encode_with_tail_as(RESTORE_COMMAND_VERSION, proposal, inboxes.as_ref()) else {
             return AttemptResult::Unavailable;
         };
         let request = ProposeRequest { hops: FORWARD_HOPS_MAX, command: Bytes::from(bytes) };
@@ -144,7 +179,7 @@ impl RestoreClient {
         request: &ProposeRequest,
     ) -> Result<ProposeReply, String> {
         let partition = GroupId(group).as_partition().ok_or("a restore part can be proposed only to a partition")?;
-        let proposal = payload::decode_up_to(RESTORE_COMMAND_VERSION, &request.command);
+        let proposal = payload::split_version(&request.command, RESTORE_COMMAND_VERSION).and_then(|(_, body)| payload::decode_body_with_tail(body));
         let answer = match self.propose_local(partition, proposal.map_err(|e| e.to_string())?).await {
             AttemptResult::Outcome(outcome) => {
                 let bytes = payload::encode_as(RESTORE_COMMAND_VERSION, &outcome).map_err(|e| e.to_string())?;

@@ -194,10 +194,11 @@ pub(crate) enum MessageLookup {
 }
 
 /// Decodes a sessions part of a backup and drops the sessions and messages that have expired by the wall-clock time
-/// `now`.
-pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> {
+/// `now`. Also returns the numbers of those sessions and messages.
+pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<(Restore, [usize; 2]), String> {
     let (at, mut part): (ClusterTime, Restore) =
         payload::decode_up_to(NEWEST_INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
+    // Two clusters share no other clock.
     let passed_ms = now.0.saturating_sub(at.0);
     for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_EXPIRES_S) {
         session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);
@@ -207,9 +208,9 @@ pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, S
             *expiry_s = ceil_seconds((u64::from(*expiry_s) * 1000).saturating_sub(passed_ms));
         }
     }
-    part.sessions.retain(|session| session.expires_in_ms > 0);
-    part.messages.retain(|(message, _)| message.properties.expiry_s != Some(0));
-    Ok(part)
+    let sessions = part.sessions.extract_if(.., |session| session.expires_in_ms == 0).count();
+    let messages = part.messages.extract_if(.., |(message, _)| message.properties.expiry_s == Some(0)).count();
+    Ok((part, [sessions, messages]))
 }
 
 /// Returns the name and the state of the source that a sessions part ends with, if any.
@@ -294,7 +295,7 @@ mod tests {
     fn session_backup_encoding_is_stable() {
         let written = backed_up(&two_sessions());
         assert_eq!(stored_in(6, "backup-sessions", &[("a part", written[0].clone())]), written);
-        assert_eq!(decode_sessions_part(&written[0], AT), Ok(two_sessions()));
+        assert_eq!(decode_sessions_part(&written[0], AT), Ok((two_sessions(), [0, 0])));
     }
 
     #[test]
@@ -303,7 +304,7 @@ mod tests {
         held.sessions[0].subscriptions[0].mark_suspended();
         let written = backed_up(&held);
         assert_eq!(stored_in(8, "backup-suspensions", &[("a part", written[0].clone())]), written);
-        assert_eq!(decode_sessions_part(&written[0], AT), Ok(held));
+        assert_eq!(decode_sessions_part(&written[0], AT), Ok((held, [0, 0])));
     }
 
     #[test]
@@ -326,7 +327,7 @@ mod tests {
 
     #[test]
     fn the_time_until_the_restore_counts_against_expiries() {
-        let part = decode_sessions_part(&backed_up(&two_sessions())[0], ClusterTime(AT.0 + 10_000)).unwrap();
+        let part = decode_sessions_part(&backed_up(&two_sessions())[0], ClusterTime(AT.0 + 10_000)).unwrap().0;
         assert_eq!(part.sessions, [RestoredSession { expires_in_ms: 50_000, ..session("a", 60) }]);
         assert_eq!(part.messages, [queued(2, Some(20), &["a", "b"]), queued(3, None, &["a"])]);
     }
@@ -336,7 +337,7 @@ mod tests {
         let mut held = Restore { messages: vec![queued(1, None, &["expired"])], ..two_sessions() };
         held.messages[0].1[0].shared = Some("$share/g/t".into());
         for _ in 0..2 {
-            held = decode_sessions_part(&backed_up(&held)[0], AT).unwrap();
+            held = decode_sessions_part(&backed_up(&held)[0], AT).unwrap().0;
             let [(_, to)] = &held.messages[..] else { panic!("{held:?}") };
             assert_eq!(to[0].shared.as_deref(), Some("$share/g/t"));
         }
@@ -345,7 +346,7 @@ mod tests {
     #[test]
     fn a_message_that_fills_a_part_is_written_once_for_all_its_sessions() {
         let held = Restore { messages: vec![queued(RESTORE_PART_BYTES, None, &["a", "b"]); 3], ..two_sessions() };
-        let parts = backed_up(&held).into_iter().map(|part| decode_sessions_part(&part, AT).unwrap());
+        let parts = backed_up(&held).into_iter().map(|part| decode_sessions_part(&part, AT).unwrap().0);
         let counted: Vec<_> = parts.map(|part| (part.number, part.messages.len(), part.messages[0].1.len())).collect();
         assert_eq!(counted, [(0, 1, 2), (1, 1, 2), (2, 1, 2)]);
     }

@@ -4,7 +4,7 @@ use crate::replica::partition::Partition;
 use rollcall_contracts::encode_alert_change;
 use rollcall_fleets::{Connection, Context, Directory, FleetState};
 use rollcall_identities::IdentityState;
-use rollcall_presence::{ObservedTransition, Outcome, PartitionCommand, PartitionState, Record, is_tool_client_id};
+use rollcall_presence::{MaintenanceStep, ObservedTransition, Outcome, PartitionCommand, PartitionState, Record, is_tool_client_id};
 use rollcall_types::{ClientId, ClusterTime, LogIndex, Owner, PartitionId};
 use std::ops::Bound;
 
@@ -86,16 +86,21 @@ impl Partition {
         if !self.fleets.is_active() {
             return self.presence.apply(index, command);
         }
-        let mut deleted = Vec::new();
+        let mut changed = Vec::new();
+        for step in &command.housekeeping {
+            if let MaintenanceStep::AdoptInbox(inbox) = step {
+                changed.push(inbox.client_id.clone());
+            }
+        }
         let mut keeps = |client_id: &ClientId, record: &Record| {
             let properties = self.identities.get(client_id).map(|identity| &*identity.properties);
             let is_kept = is_device(client_id) && self.fleets.keeps(client_id, record.username(), properties);
-            deleted.extend((!is_kept).then(|| client_id.clone()));
+            changed.extend((!is_kept).then(|| client_id.clone()));
             is_kept
         };
         self.presence.start_observing();
         let outcomes = self.presence.apply_keeping(index, command, &mut keeps);
-        self.update_fleets(&deleted);
+        self.update_fleets(&changed);
         outcomes
     }
 

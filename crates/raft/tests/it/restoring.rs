@@ -52,7 +52,7 @@ async fn a_new_cluster_continues_from_a_restored_backup() {
     let new = Cluster::start(3, PARTITIONS, 3).await;
     let backup = BackupId([7; 16]);
     for (partition, (_, state)) in (0..PARTITIONS).map(PartitionId).zip(&states_of_4) {
-        let (_, parts, _) = partition_parts(backup, state).unwrap();
+        let (_, parts, _) = partition_parts(backup, state, Default::default()).unwrap();
         let parts: Vec<_> = parts.collect();
         for part in &parts {
             let next = part.number + 1;

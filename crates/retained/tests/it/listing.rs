@@ -62,7 +62,7 @@ fn the_origin_is_listed_and_restored_but_neither_delivered_nor_charged() {
         restored.restore(NOW, messages);
         restored.list(ALL, None, NOW, WIDE).messages.remove(0).origin
     };
-    let mut messages: Vec<_> = state.into_restored().collect();
+    let mut messages: Vec<_> = state.into_restored(0).collect();
     assert_eq!(restored_origin(messages.clone()), Some(RetainedOrigin { at_ms: 7, client_id: "é ".repeat(128) }));
     messages.iter_mut().for_each(RestoredMessage::remove_origin);
     assert_eq!(restored_origin(messages), None);

@@ -10,7 +10,7 @@ fn restored_messages_keep_their_remaining_expiry() {
     let kept = [message("a/b", "x"), expiring("short", 10), expiring("long", 100)];
     apply(&mut old, 1_000, NO_LIMITS, batch(3, 2, 7, &kept));
     let bytes = old.bytes();
-    let messages: Vec<RestoredMessage> = old.into_restored().collect();
+    let messages: Vec<RestoredMessage> = old.into_restored(0).collect();
     let sent: Vec<RestoredMessage> = postcard::from_bytes(&postcard::to_allocvec(&messages).unwrap()).unwrap();
     assert_eq!(sent, messages);
 

@@ -1,0 +1,37 @@
+//! Reports what a restore cannot bring back.
+
+use crate::backup::integrations::resources;
+use rollcall_cluster::RestoreStep;
+use rollcall_resources::{AlertRuleKind, ResourceKind as _};
+
+/// What has expired since the backup.
+#[derive(Default)]
+pub(super) struct Expired {
+    pub(super) sessions: usize,
+    pub(super) messages: usize,
+}
+
+impl Expired {
+    /// The age comes from the wall clocks of two clusters, so the operator must be able to see that it is wrong.
+    pub(super) fn warning(&self, age_ms: u64) -> Option<String> {
+        let (Expired { sessions, messages }, minutes) = (self, age_ms / 60_000);
+        (sessions + messages > 0).then(|| {
+            format!(
+                "expired and not restored: {sessions} sessions with their queues, and {messages} messages. By this \
+                 cluster's clock, the backup is {} h {} min old. If that is wrong, correct the clocks and restore the \
+                 file into a new cluster",
+                minutes / 60,
+                minutes % 60
+            )
+        })
+    }
+}
+
+pub(super) fn about_alerts(steps: &[RestoreStep], taken_at_ms: u64) -> Option<String> {
+    resources(steps).any(|(key, _)| key.kind == AlertRuleKind::PATH).then(|| {
+        format!(
+            "alerts that the old cluster raised after the backup (timestamp {taken_at_ms}) will get no clear event. \
+             Close them in the systems that received them; this cluster raises new ones for devices that are still affected"
+        )
+    })
+}
