@@ -75,7 +75,7 @@ impl ClusterState {
                 SnapshotSection::StagedResources(staged) => self.staged_resources = staged,
                 SnapshotSection::Verifiers(verifiers) => self.verifiers = verifiers,
                 SnapshotSection::LastBackup(at) => self.last_backup_at = Some(at),
- SnapshotSection::WrittenOffsets(offsets) => self.written_offsets = offsets,
+                SnapshotSection::WrittenOffsets(offsets) => self.written_offsets = offsets,
             }
         }
         self

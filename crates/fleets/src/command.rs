@@ -1,7 +1,12 @@
 //! The replicated commands and their outcomes. Applying a command twice does no harm, so proposers can retry.
 
 use crate::{
-    activity::ActivityBatch, catalog::Catalog, counts::Reading, definitions::{Definitions, Mute}, device::Device, rules::Rules,
+    activity::ActivityBatch,
+    catalog::Catalog,
+    counts::Reading,
+    definitions::{Definitions, Mute},
+    device::Device,
+    rules::Rules,
 };
 use rollcall_types::{ClientId, ClusterTime};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! What a partition stores per member. Keep it small, because there may be millions.
 
 use crate::{catalog::FleetSet, counts::DeviceState, rules::OpenAlert, silence::Silence};
-use rollcall_types::{ClusterTime};
+use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU64;
 

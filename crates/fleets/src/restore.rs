@@ -5,7 +5,7 @@ use crate::{
     device::RecentDisconnects,
     state::{DEVICES_PER_STEP, FleetState},
 };
-use rollcall_types::{ClusterTime};
+use rollcall_types::ClusterTime;
 
 /// A part ends once its client ids and symptoms reach about this size.
 const PART_BYTES: usize = 512 << 10;

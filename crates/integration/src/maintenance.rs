@@ -1,6 +1,9 @@
 //! Maintains one inbox group: trims its histories, and removes what deleted settings have left in it.
 
-use crate::{history_retention::Retention, leader::GroupLeader, resync::StatusRules, shared::CHECK_INTERVAL, sink::retained_journal::JOURNAL_SUFFIX};
+use crate::{
+    history_retention::Retention, leader::GroupLeader, resync::StatusRules, shared::CHECK_INTERVAL,
+    sink::retained_journal::JOURNAL_SUFFIX,
+};
 use rollcall_cluster::ResourceKey;
 use rollcall_inbox::{SpoolChange, SpoolId};
 use rollcall_resources::{HistoryKind, ResourceKind as _, SinkKind, SourceKind};

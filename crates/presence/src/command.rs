@@ -205,7 +205,7 @@ impl MaintenanceStep {
             MaintenanceStep::Fence { .. } | MaintenanceStep::FireWills { .. } | MaintenanceStep::Forget { .. } => 1,
             MaintenanceStep::BoundFeed { .. } => 3,
             MaintenanceStep::RealTime { .. } => 5,
- MaintenanceStep::AdoptInbox(_) => 9,
+            MaintenanceStep::AdoptInbox(_) => 9,
         }
     }
 }

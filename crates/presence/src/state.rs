@@ -103,7 +103,7 @@ impl PartitionState {
                 MaintenanceStep::Forget { keep_ms, limit } => self.delete_expired_records(keep_ms, limit, keeps),
                 MaintenanceStep::BoundFeed { entries_max } => self.timeline.feed.set_entries_max(entries_max),
                 MaintenanceStep::RealTime { ahead_ms } => self.real_time.record_offset(self.timeline.time, ahead_ms),
- MaintenanceStep::AdoptInbox(inbox) => self.adopt_inbox(*inbox),
+                MaintenanceStep::AdoptInbox(inbox) => self.adopt_inbox(*inbox),
             }
         }
         command.batches.into_iter().map(|batch| self.apply_batch(batch)).collect()

@@ -14,7 +14,7 @@ use rollcall_cluster::{
 };
 use rollcall_storage::{Entry, EntryPayload};
 use rollcall_test_stored_bytes::{hex, stored_in};
-use rollcall_types::{BackupId, ClusterTime, LogIndex, NodeId, PartitionId};
+use rollcall_types::{BackupId, ClusterTime, LogIndex, NodeId, PartitionId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[test]
@@ -172,7 +172,7 @@ fn block_rule() -> BlockRule {
         kind: BlockKind::Username,
         include: "mallory".to_owned(),
         excludes: Vec::new(),
-        expires_at: Some(ClusterTime(9000)),
+        expires_at: Some(WallTime::from_unix_ms(9000)),
         remark: String::new(),
     }
 }

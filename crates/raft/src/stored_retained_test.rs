@@ -48,7 +48,8 @@ fn backup_part_encoding_and_replay_are_stable() {
     let presence = PartitionCommand { at: ClusterTime(1000), batches: vec![batch()], housekeeping: Vec::new() };
     old.apply(LogIndex(1), PartitionEntry { presence, retained, restore: None, identities: None, fleets: None });
     let backup = BackupId([7; 16]);
-    let (time, parts, _) = partition_parts(backup, &ReplicatedState::encode(&old).unwrap(), Default::default()).unwrap();
+    let (time, parts, _) =
+        partition_parts(backup, &ReplicatedState::encode(&old).unwrap(), Default::default()).unwrap();
     let parts: Vec<RestorePart> = parts.collect();
     assert_eq!((time, parts.len(), parts[1].last), (ClusterTime(1000), 2, true));
     let proposal =

@@ -24,8 +24,9 @@ impl RetainedState {
     /// are dropped, because they refer to the nodes of the old cluster.
     pub fn into_restored(self, shift_ms: i64) -> impl Iterator<Item = RestoredMessage> {
         self.topics.into_iter().map(move |(key, mut message)| {
-message.expires_at = message.expires_at.map(|at| at.shifted(shift_ms));
-RestoredMessage { key, message }})
+            message.expires_at = message.expires_at.map(|at| at.shifted(shift_ms));
+            RestoredMessage { key, message }
+        })
     }
 
     /// Stores messages from a backup, except those that have expired by `at`. Limits are not checked, because the

@@ -9,7 +9,7 @@ use rollcall_cluster::{
 use rollcall_contracts::{
     Account, AccountOrigin, Admission, AuthError, ConnectPermission, Explanation, PermissionRequest, Role,
 };
-use rollcall_types::{ClusterTime, QoS};
+use rollcall_types::{QoS, WallTime};
 use std::sync::Arc;
 
 fn block(name: &str, kind: BlockKind, include: &str, expires_at: Option<u64>) -> BlockRule {
@@ -18,7 +18,7 @@ fn block(name: &str, kind: BlockKind, include: &str, expires_at: Option<u64>) ->
         kind,
         include: include.to_owned(),
         excludes: Vec::new(),
-        expires_at: expires_at.map(ClusterTime),
+        expires_at: expires_at.map(WallTime::from_unix_ms),
         remark: String::new(),
     }
 }
@@ -160,8 +160,8 @@ fn a_token_is_valid_with_its_secret_until_it_expires() {
         role: rollcall_cluster::Role::Operator,
         remark: String::new(),
         created_by: "root".to_owned(),
-        created_at: ClusterTime(0),
-        expires_at: Some(ClusterTime(1_000)),
+        created_at: WallTime::from_unix_ms(0),
+        expires_at: Some(WallTime::from_unix_ms(1_000)),
     });
     let presented = |header: &str| gate.authenticate_bearer(header.as_bytes(), HERE);
     let right = format!("Bearer {}", issued.plaintext);

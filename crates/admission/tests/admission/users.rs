@@ -1,8 +1,10 @@
 //! Users and policies that a test changes at will.
 
 use rollcall_admission::{Admission, AdmissionConfig, UserSource, VerifierSecrets, hash_password};
-use rollcall_cluster::{ClusterState, ApiToken, BlockRule, CompiledBlockRules, CompiledPolicies, Effect, PasswordVerifier, Policy, Role, ScramKeys, User,
-    VerifierChange, VerifierKeyId};
+use rollcall_cluster::{
+    ApiToken, BlockRule, ClusterState, CompiledBlockRules, CompiledPolicies, Effect, PasswordVerifier, Policy, Role,
+    ScramKeys, User, VerifierChange, VerifierKeyId,
+};
 use rollcall_contracts::{Account, Admission as _, AuthError, PresentedCredentials};
 use rollcall_types::ClusterTime;
 use std::{
@@ -90,7 +92,8 @@ impl Users {
     }
 
     pub(crate) fn set_blocks(&self, rules: &[BlockRule]) {
-        *self.blocks.lock().unwrap() = Arc::new(CompiledBlockRules::with_deadlines(rules, |rule| ClusterState::default().deadline(rule.end())));
+        *self.blocks.lock().unwrap() =
+            Arc::new(CompiledBlockRules::with_deadlines(rules, |rule| ClusterState::default().deadline(rule.end())));
         self.version.fetch_add(1, Ordering::SeqCst);
     }
 

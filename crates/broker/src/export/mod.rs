@@ -40,8 +40,8 @@ use rollcall_inbox::{Export, Exports, InboxQueryResponse, Operation, Query, Spoo
 use rollcall_resources::{
     CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind,
     integration::{
-        BridgedPayload, CompiledRule, CompiledSink, RecordFields, RuleError, RuleOutput, SinkTarget, VIA_PROPERTY,
-        WhenFull, STAMP_BYTES_MAX, stamp_record,
+        BridgedPayload, CompiledRule, CompiledSink, RecordFields, RuleError, RuleOutput, STAMP_BYTES_MAX, SinkTarget,
+        VIA_PROPERTY, WhenFull, stamp_record,
     },
 };
 use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, QoS, Record};
@@ -306,7 +306,8 @@ impl Exporter {
         // Added only now, because the steps above would encode them again as deliverable records.
         exports.extend(dead_letters);
         // Each record of a `FOREACH` repeats the names of its sinks.
-        let overhead: usize = exports.iter().map(|export| export.bytes() - export.record.0.len() + STAMP_BYTES_MAX).sum();
+        let overhead: usize =
+            exports.iter().map(|export| export.bytes() - export.record.0.len() + STAMP_BYTES_MAX).sum();
         oversized::replace(&mut exports, record, oversized::RECORD_BYTES_MAX.saturating_sub(overhead));
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
         if let Some(now) = log.record_time() {

@@ -3,7 +3,7 @@
 use super::network::Network;
 use super::{PATTERN_BYTES_MAX, PolicyError};
 use rollcall_expression::{ClientInfo, TextPattern};
-use rollcall_types::{WallTime, ClusterTime};
+use rollcall_types::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -192,8 +192,9 @@ mod tests {
         let rules = [
             rule("ids", BlockKind::ClientId, "bad?-*", &["bad1-good*"], None),
             rule("users", BlockKind::Username, "mallory", &[], Some(1_000)),
-            rule("net", BlockKind::Address, "192.0.2.0/24", &["192.0.2.9"], None),];
-let compiled = CompiledBlockRules::with_deadlines(&rules, |rule| Some(ClusterTime(rule.expires_at?.unix_ms())));
+            rule("net", BlockKind::Address, "192.0.2.0/24", &["192.0.2.9"], None),
+        ];
+        let compiled = CompiledBlockRules::with_deadlines(&rules, |rule| Some(ClusterTime(rule.expires_at?.unix_ms())));
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let there = |last| IpAddr::V4(Ipv4Addr::new(192, 0, 2, last));
         for (client_id, username, ip, at, expected) in [

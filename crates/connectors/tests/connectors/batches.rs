@@ -75,7 +75,7 @@ pub(crate) fn record(topic: &str, key: &str, payload: impl Into<Vec<u8>>) -> Sin
         record,
         request: None,
         may_report_disconnect: true,
-received_at: std::time::Instant::now() - std::time::Duration::from_secs(60),
+        received_at: std::time::Instant::now() - std::time::Duration::from_secs(60),
     }
 }
 

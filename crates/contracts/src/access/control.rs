@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use rollcall_cluster::{ClusterOutcome, ClusterState, Condition, ManagedChange, ScramKeys, TOKEN_HASH_BYTES, User};
-use rollcall_types::{WallTime, ClusterTime};
+use rollcall_types::{ClusterTime, WallTime};
 use std::fmt;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

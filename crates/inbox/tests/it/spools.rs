@@ -151,10 +151,10 @@ fn a_history_is_searched_and_trimmed_by_time() {
     }
     let between = |world: &World, from, to| world.state.spools().offsets_between(&id, from * MINUTE_MS, to * MINUTE_MS);
     assert_eq!([between(&world, 0, 1), between(&world, 15, 50), between(&world, 5, 6)], [0..20, 20..40, 0..0]);
-    assert_eq!(world.state.spools().trim(&id, 0, 40), None);
-    assert_eq!(world.state.spools().trim(&id, 0, 15).unwrap().to.offset, 30);
-    let expired = world.state.spools().trim(&id, 2 * MINUTE_MS, u64::MAX).unwrap();
-    assert!(change(&mut world, SpoolChange::Advance(expired)));
+    assert_eq!(world.state.spools().trim(&id, 40), None);
+    assert_eq!(world.state.spools().trim(&id, 15).unwrap().to.offset, 30);
+    let oldest = world.state.spools().trim(&id, 20).unwrap();
+    assert!(change(&mut world, SpoolChange::Advance(oldest)));
     assert_eq!((between(&world, 0, 50), world.state.spools().earliest_ms(&id)), (20..40, Some(20 * MINUTE_MS)));
 }
 

@@ -1,8 +1,10 @@
 //! Lists the records that block a sink, and moves one of them to the dead letters.
 
 use super::connection_test;
-use crate::{Clock, Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement,
-    sink::render::Renderer, unix_ms};
+use crate::{
+    Clock, Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement,
+    sink::render::Renderer, unix_ms,
+};
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{
     Advance, Deferred, Health, InboxMaintenance, Outcome, PLACEMENT_FORMAT, SinkSpools, Spool, SpoolChange, SpoolId,

@@ -137,7 +137,7 @@ impl Resender<'_> {
                 record,
                 request: None,
                 may_report_disconnect: true,
-received_at: std::time::Instant::now(),
+                received_at: std::time::Instant::now(),
             })
         };
         messages.into_iter().zip(0..).filter_map(render).collect()

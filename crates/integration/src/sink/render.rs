@@ -16,7 +16,13 @@ pub(crate) struct Renderer {
 
 impl Renderer {
     /// The sink's own spool names the stream, also for deferred records.
-    pub(crate) fn new(origin: (&str, InboxGroup), name: &str, settings: Arc<CompiledSink>, spool: &Spool, ages: RecordAges) -> Self {
+    pub(crate) fn new(
+        origin: (&str, InboxGroup),
+        name: &str,
+        settings: Arc<CompiledSink>,
+        spool: &Spool,
+        ages: RecordAges,
+    ) -> Self {
         let (cluster_id, group) = origin;
         let stream = format!("{}-{}-{}", group.0, spool.number, spool.created_ms).into();
         Renderer { settings, stream, via: format!("{cluster_id}/{name}").into(), ages }

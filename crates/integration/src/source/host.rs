@@ -88,14 +88,16 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     let (own_host, retry_host) = (host(id.clone()), host(SpoolId::SourceDeadLetters(name.clone())));
     let (context, limits) = (leader.context(&name, 0), leader.node.config.source_limits);
     let connect = || crate::bridge::source(&leader, &settings.target, context.clone());
-    let consume = super::consume(own_host, connect, Clock::of(&leader.node.replication), name.clone(), settings.clone(), limits);
+    let consume =
+        super::consume(own_host, connect, Clock::of(&leader.node.replication), name.clone(), settings.clone(), limits);
     let retry = async {
         // Storing the health of retries needs format 8, which a queued dead letter implies.
         while leader.spool(&id).pending_records() == 0 {
             sleep(CHECK_INTERVAL).await;
         }
         let open = || -> Box<dyn Source> { Box::new(RetryQueue::new(leader.clone(), name.clone(), settings.clone())) };
-        super::consume(retry_host, open, Clock::of(&leader.node.replication), name.clone(), settings.clone(), limits).await;
+        super::consume(retry_host, open, Clock::of(&leader.node.replication), name.clone(), settings.clone(), limits)
+            .await;
     };
     tokio::join!(consume, retry);
 }

@@ -29,11 +29,7 @@ fn view(rule: &BlockRule) -> api::BlockRule {
 }
 
 /// Returns the expiry time for an absolute `at` or a relative `in_s`, or `None` if neither is set.
-pub(crate) fn resolve_expiry(
-    call: &Call<'_>,
-    at: Option<u64>,
-    in_s: Option<u64>,
-) -> Result<Option<WallTime>, Problem> {
+pub(crate) fn resolve_expiry(call: &Call<'_>, at: Option<u64>, in_s: Option<u64>) -> Result<Option<WallTime>, Problem> {
     let wrong = Problem::invalid(
         "invalid_expiry",
         "expires_in_s must be from 1 to 316224000, expires_at must be in the future, and only one of them may be set",
@@ -42,7 +38,9 @@ pub(crate) fn resolve_expiry(
     match (at.map(WallTime::from_unix_ms), in_s) {
         (None, None) => Ok(None),
         (Some(at), None) if at > access.wall_time() => Ok(Some(at)),
-        (None, Some(seconds)) if (1..=EXPIRES_IN_S_MAX).contains(&seconds) => Ok(Some(access.wall_time_in(seconds * 1_000))),
+        (None, Some(seconds)) if (1..=EXPIRES_IN_S_MAX).contains(&seconds) => {
+            Ok(Some(access.wall_time_in(seconds * 1_000)))
+        }
         _ => Err(wrong),
     }
 }
@@ -80,7 +78,9 @@ fn object_response(
     name: &str,
 ) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
-    let found = call.read_state(|state| state.access().block_rules().get(name).filter(|rule| !state.has_ended(rule.end(), now)).cloned())?;
+    let found = call.read_state(|state| {
+        state.access().block_rules().get(name).filter(|rule| !state.has_ended(rule.end(), now)).cloned()
+    })?;
     let rule = found.ok_or(Problem::NO_SUCH_BLOCK_RULE)?;
     Ok(condition::json_with_etag(request, status, rule.tag(), &view(&rule)))
 }

@@ -44,7 +44,9 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
 )]
 pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
-    let found = call.read_state(|state| state.access().tokens().get(id).filter(|token| !state.has_ended(token.end(), now)).cloned())?;
+    let found = call.read_state(|state| {
+        state.access().tokens().get(id).filter(|token| !state.has_ended(token.end(), now)).cloned()
+    })?;
     let token = found.ok_or(Problem::NO_SUCH_TOKEN)?;
     Ok(condition::json_with_etag(request, StatusCode::OK, token.tag(), &view(&token)))
 }

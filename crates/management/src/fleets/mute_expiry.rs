@@ -1,10 +1,10 @@
 //! The end times of mutes. An expired mute is deleted by the next write that it could block, so no timer is needed.
 
-use rollcall_types::{WallTime};
 use crate::{access::block_rules::resolve_expiry, call::Call};
-use rollcall_cluster::{EndTime, Condition, ManagedChange, ResourceBatch, ResourceChange, ResourceKey};
+use rollcall_cluster::{Condition, EndTime, ManagedChange, ResourceBatch, ResourceChange, ResourceKey};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_resources::{AlertMuteKind, ResourceKind as _};
+use rollcall_types::WallTime;
 use serde_json::{Map, Value};
 
 const EXPIRES_AT: &str = "expires_at";

@@ -91,7 +91,7 @@ async fn handle(
     let Some(name) = name else {
         let all = operations.list().map_err(failed)?.into_iter();
         let current = all.filter(|view| !(is_mute && mute_expiry::is_expired(call, &view.body.fields, view.tag)));
-let items = current.map(|view| view.body).collect();
+        let items = current.map(|view| view.body).collect();
         return Ok(json(StatusCode::OK, &Resources { items }));
     };
     let (status, mut resource) = match *method {

@@ -14,18 +14,25 @@ use crate::backup::{integrations, warnings};
 use bytes::Bytes;
 use rand::Rng as _;
 use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader};
-use rollcall_cluster::{DURATIONS_FORMAT, Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, FIRST_ADOPTED_FORMAT, LivenessChange,
-    RestoreStep};
+use rollcall_cluster::{
+    Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, DURATIONS_FORMAT, FIRST_ADOPTED_FORMAT,
+    LivenessChange, RestoreStep,
+};
 use rollcall_contracts::{
     ChunkStream, ClientListQuery, DeviceIdentities as _, InboxLog as _, RestoreError, RestoreOptions, RestoreSummary,
     RetainedPosition, RetainedStore as _,
 };
 use rollcall_fleets::{FLEETS_FORMAT, FleetCommand};
 use rollcall_identities::{IDENTITIES_FORMAT, IdentityPageQuery, IdentityState};
-use rollcall_inbox::{RestoredSession, InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SOURCE_STATE_FORMAT, SpoolChange};
-use rollcall_raft::{RestoreClocks, Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part,
-    decode_source_state, partition_parts};
-use rollcall_types::{WallTime, BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId};
+use rollcall_inbox::{
+    InboxMaintenance, Outcome, RESYNC_FORMAT, RestoredSession, ResyncAction, ResyncUpdate, SOURCE_STATE_FORMAT,
+    SpoolChange,
+};
+use rollcall_raft::{
+    Replication, RestoreClocks, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part,
+    decode_source_state, partition_parts,
+};
+use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId, WallTime};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -79,8 +86,10 @@ impl RestoreJob {
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
-        let (cluster_offset_ms, steps) =
-decode_blocking(move || account_steps(head.id, &state).map(|(offset, steps)| (offset, Vec::from_iter(steps)))).await?;
+        let (cluster_offset_ms, steps) = decode_blocking(move || {
+            account_steps(head.id, &state).map(|(offset, steps)| (offset, Vec::from_iter(steps)))
+        })
+        .await?;
         self.wait_for_format(steps.iter().map(RestoreStep::format_version).max().unwrap_or_default()).await?;
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
@@ -108,11 +117,12 @@ decode_blocking(move || account_steps(head.id, &state).map(|(offset, steps)| (of
             match part {
                 BackupPart::Header(_) | BackupPart::End => {}
                 BackupPart::Sessions { group, part } => {
-let sessions = self.restore_sessions(group, part, &mut restored, &mut expired).await?;
-if adopts_inboxes {
-let adopted = self.replication.restore().adopt_inboxes(head.id, &sessions, PART_TIMEOUT).await;
-adopted.map_err(|_| RestoreError::Unavailable)?;
-}}
+                    let sessions = self.restore_sessions(group, part, &mut restored, &mut expired).await?;
+                    if adopts_inboxes {
+                        let adopted = self.replication.restore().adopt_inboxes(head.id, &sessions, PART_TIMEOUT).await;
+                        adopted.map_err(|_| RestoreError::Unavailable)?;
+                    }
+                }
                 BackupPart::Group { group, state, .. } => {
                     let partition = group.as_partition().ok_or(RestoreError::Damaged)?;
                     self.restore_partition(&begun, partition, state, clocks, &mut restored).await?;
@@ -235,7 +245,7 @@ adopted.map_err(|_| RestoreError::Unavailable)?;
         begun: &ActiveRestore,
         partition: PartitionId,
         state: Vec<u8>,
- clocks: RestoreClocks,
+        clocks: RestoreClocks,
         totals: &mut RestoreSummary,
     ) -> Result<(), RestoreError> {
         let backup = begun.backup;
@@ -319,7 +329,7 @@ adopted.map_err(|_| RestoreError::Unavailable)?;
         totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
         let sessions = part.sessions.clone();
         self.propose_to_inboxes(group, InboxMaintenance::Restore(Box::new(part))).await?;
-Ok(sessions)
+        Ok(sessions)
     }
 
     /// Has the status of every client exported again. This includes those that were offline in the backup: they may have

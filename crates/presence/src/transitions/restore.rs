@@ -3,8 +3,11 @@
 //!
 //! The caller reads the backup file and decides which parts to apply, and in which order.
 
-use crate::{PartitionState, Record, SESSION_NEVER_EXPIRES_S, UnpackedConnectionDetails, record::Presence, will_schedule::ScheduledWill};
-use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Will, ClusterTime, DisconnectReason, Owner, Protocol};
+use crate::{
+    PartitionState, Record, SESSION_NEVER_EXPIRES_S, UnpackedConnectionDetails, record::Presence,
+    will_schedule::ScheduledWill,
+};
+use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, Owner, Protocol, Will};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

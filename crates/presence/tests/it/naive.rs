@@ -52,7 +52,9 @@ impl Naive {
                 MaintenanceStep::FireWills { limit } => (0..limit).for_each(|_| self.fire_next_will()),
                 MaintenanceStep::Forget { keep_ms, limit } => self.forget(keep_ms, limit),
                 // Here everything is kept, and told in cluster time.
-                MaintenanceStep::BoundFeed { .. } | MaintenanceStep::RealTime { .. } | MaintenanceStep::AdoptInbox(_) => {}
+                MaintenanceStep::BoundFeed { .. }
+                | MaintenanceStep::RealTime { .. }
+                | MaintenanceStep::AdoptInbox(_) => {}
             }
         }
         command.batches.into_iter().map(|batch| self.apply_batch(batch)).collect()

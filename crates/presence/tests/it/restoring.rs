@@ -1,8 +1,11 @@
 //! What a partition takes over from another cluster's.
 
 use crate::world::{World, claim, details, owner, release, will};
-use rollcall_presence::{ClaimDetails, RestoredInbox, MaintenanceStep, Operation, Outcome, RESTORED_EPOCHS_SKIPPED, RestoredClient, Transition,
-    invariants::{InvariantCheckpoint, check, check_incremental}};
+use rollcall_presence::{
+    ClaimDetails, MaintenanceStep, Operation, Outcome, RESTORED_EPOCHS_SKIPPED, RestoredClient, RestoredInbox,
+    Transition,
+    invariants::{InvariantCheckpoint, check, check_incremental},
+};
 use rollcall_types::{DisconnectReason, Epoch};
 
 /// One client online with a will, one offline, one whose will waits.
@@ -89,7 +92,14 @@ fn the_invariant_checkpoint_resets_after_an_epoch_jump() {
 fn inbox(id: &str, epoch: u64) -> MaintenanceStep {
     let (claimed, node) = (details(id), owner(2, 5).node);
     let (client_id, username, epoch) = (claimed.client_id, claimed.username, Epoch(epoch));
-    MaintenanceStep::AdoptInbox(Box::new(RestoredInbox { client_id, username, epoch, node, expiry_s: 3_600, expires_in_ms: 60_000 }))
+    MaintenanceStep::AdoptInbox(Box::new(RestoredInbox {
+        client_id,
+        username,
+        epoch,
+        node,
+        expiry_s: 3_600,
+        expires_in_ms: 60_000,
+    }))
 }
 
 #[test]

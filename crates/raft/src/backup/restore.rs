@@ -13,7 +13,7 @@ use rollcall_fleets::FleetCommand;
 use rollcall_identities::IdentityState;
 use rollcall_presence::RestoredClient;
 use rollcall_retained::RestoredMessage;
-use rollcall_types::{WallTime, BackupId, ClusterTime};
+use rollcall_types::{BackupId, ClusterTime, WallTime};
 use serde::Serialize;
 
 /// What is restored after a partition's numbered parts, in this order.
@@ -54,8 +54,10 @@ pub fn partition_parts(
     let time = presence.time().shifted(shift_ms);
     let fleets = fleets.into_restored(shift_ms);
     let (last_epoch, clients) = presence.into_restored(shift_ms);
-    let mut items =
-        clients.map(PartitionItem::Client).chain(retained.into_restored(shift_ms).map(PartitionItem::Message)).peekable();
+    let mut items = clients
+        .map(PartitionItem::Client)
+        .chain(retained.into_restored(shift_ms).map(PartitionItem::Message))
+        .peekable();
     let mut number = 0;
     let mut over = false;
     let rest = std::iter::from_fn(move || {
@@ -192,7 +194,9 @@ mod tests {
         assert_eq!(lasts, [false, true]);
         let (_, mut steps) = account_steps(BACKUP, &ClusterState::default().encode().unwrap()).unwrap();
         assert_eq!(steps.next(), None);
-        assert!(partition_parts(BACKUP, b"", RestoreClocks::default()).is_err() && account_steps(BACKUP, b"\x7f").is_err());
+        assert!(
+            partition_parts(BACKUP, b"", RestoreClocks::default()).is_err() && account_steps(BACKUP, b"\x7f").is_err()
+        );
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! Proposes the parts of a backup to a partition's leader from any node. Each part is retried until its outcome is
 //! known, which is safe because parts are numbered.
 
-use rollcall_inbox::{RestoredSession};
 use crate::{
     config::{FORWARD_HOPS_MAX, PROPOSE_ATTEMPT_TIMEOUT, RESTORE_COMMAND_VERSION, RETRY_DELAY},
     groups::{
@@ -16,7 +15,8 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message as _;
-use rollcall_presence::{RestoredInbox, MaintenanceStep, PartitionCommand};
+use rollcall_inbox::RestoredSession;
+use rollcall_presence::{MaintenanceStep, PartitionCommand, RestoredInbox};
 use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
 use rollcall_retained::{ORIGINS_FORMAT, RestoredMessage, RetainedCommand};
 use rollcall_types::{BackupId, ClusterTime, GroupId, Incarnation, NodeId, PartitionId};
@@ -87,7 +87,8 @@ impl RestoreClient {
             inboxes.push(RestoredInbox { client_id, username, epoch, node, expiry_s, expires_in_ms });
         }
         for (partition, inboxes) in by_partition {
-            let empty = RestoreProposal { min_time: ClusterTime(0), fences: Vec::new(), part: RestorePart::first(backup) };
+            let empty =
+                RestoreProposal { min_time: ClusterTime(0), fences: Vec::new(), part: RestorePart::first(backup) };
             self.propose(partition, &(empty, Some(inboxes)), deadline).await?;
         }
         Ok(())
@@ -129,8 +130,8 @@ impl RestoreClient {
         let RestoreProposal { min_time, fences, part } = proposal;
         let at = hosted.replica().now().max(min_time);
         let fences = fences.into_iter().map(|(node, up_to)| MaintenanceStep::Fence { node, up_to });
-let adoptions = inboxes.into_iter().flatten().map(|inbox| MaintenanceStep::AdoptInbox(Box::new(inbox)));
-let housekeeping = fences.chain(adoptions).collect();
+        let adoptions = inboxes.into_iter().flatten().map(|inbox| MaintenanceStep::AdoptInbox(Box::new(inbox)));
+        let housekeeping = fences.chain(adoptions).collect();
         let presence = PartitionCommand { at, batches: Vec::new(), housekeeping };
         let entry = PartitionEntry {
             presence,
@@ -179,7 +180,8 @@ let housekeeping = fences.chain(adoptions).collect();
         request: &ProposeRequest,
     ) -> Result<ProposeReply, String> {
         let partition = GroupId(group).as_partition().ok_or("a restore part can be proposed only to a partition")?;
-        let proposal = payload::split_version(&request.command, RESTORE_COMMAND_VERSION).and_then(|(_, body)| payload::decode_body_with_tail(body));
+        let proposal = payload::split_version(&request.command, RESTORE_COMMAND_VERSION)
+            .and_then(|(_, body)| payload::decode_body_with_tail(body));
         let answer = match self.propose_local(partition, proposal.map_err(|e| e.to_string())?).await {
             AttemptResult::Outcome(outcome) => {
                 let bytes = payload::encode_as(RESTORE_COMMAND_VERSION, &outcome).map_err(|e| e.to_string())?;

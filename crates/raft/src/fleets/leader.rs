@@ -144,7 +144,9 @@ fn due_commands(client: &FleetClient, hosted: &HostedPartition, now: ClusterTime
         let mutes = mutes.unwrap_or_else(|| wanted.mutes.clone());
         return vec![FleetCommand::Define(Definitions { mutes, ..Definitions::clone(&wanted) })];
     }
-    if let Some(mutes) = mutes.filter(|mutes| state.fleets.revision() == wanted.revision && mutes != state.fleets.mutes()) {
+    if let Some(mutes) =
+        mutes.filter(|mutes| state.fleets.revision() == wanted.revision && mutes != state.fleets.mutes())
+    {
         return vec![FleetCommand::SetMutes { revision: wanted.revision, mutes }];
     }
     state.fleets.due_commands(&state.directory(now))

@@ -170,7 +170,8 @@ fn a_restore_keeps_open_alerts_and_retirements_and_lets_devices_return() {
     old.wait(60_000);
     let open = old.alerts().remove(0).alert;
 
-    let (_, parts, rest) = partition_parts(BackupId([7; 16]), &ReplicatedState::encode(&old.state).unwrap(), Default::default()).unwrap();
+    let (_, parts, rest) =
+        partition_parts(BackupId([7; 16]), &ReplicatedState::encode(&old.state).unwrap(), Default::default()).unwrap();
     let mut new = Log { now: ClusterTime(9_000_000), ..Log::empty() };
     for part in parts {
         new.apply(|entry| entry.restore = Some(part));
@@ -244,4 +245,6 @@ fn fleets_keep_their_bytes() {
     let restore = decoded.fleets.into_restored(0);
     hold_in(8, "fleet-commands", &[("commands", commands), ("a restore", restore)]);
     hold_in(8, "fleet-extend-grace", &[("the command", FleetCommand::ExtendGrace)]);
+    let mutes = vec![rollcall_fleets::Mute { fleet: "all".to_owned(), ..Default::default() }];
+    hold_in(9, "fleet-set-mutes", &[("the command", FleetCommand::SetMutes { revision: 1, mutes })]);
 }

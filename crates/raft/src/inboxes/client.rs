@@ -1,7 +1,6 @@
 //! Gives any node access to the inbox groups. Operations go through the send queues of the serving incarnation, and
 //! queries go to a replica.
 
-use rollcall_cluster::{DURATIONS_FORMAT};
 use crate::{
     groups::Groups,
     inboxes::{reads::InboxGroupReader, rounds::SendRounds, send_queue::SendQueue, steps},
@@ -12,6 +11,7 @@ use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rollcall_cluster::DURATIONS_FORMAT;
 use rollcall_contracts::{
     CapacityWait, FetchedPage, InboxError, InboxLog, LossLedger, PeerCall, PendingOutcome, mutants::Mutant,
 };

@@ -4,7 +4,9 @@ use crate::replica::partition::Partition;
 use rollcall_contracts::encode_alert_change;
 use rollcall_fleets::{Connection, Context, Directory, FleetState};
 use rollcall_identities::IdentityState;
-use rollcall_presence::{MaintenanceStep, ObservedTransition, Outcome, PartitionCommand, PartitionState, Record, is_tool_client_id};
+use rollcall_presence::{
+    MaintenanceStep, ObservedTransition, Outcome, PartitionCommand, PartitionState, Record, is_tool_client_id,
+};
 use rollcall_types::{ClientId, ClusterTime, LogIndex, Owner, PartitionId};
 use std::ops::Bound;
 

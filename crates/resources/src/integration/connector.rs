@@ -3,7 +3,11 @@
 use async_trait::async_trait;
 use rollcall_types::{MessageProperties, QoS, Record, RetainedVersion};
 use serde::{Deserialize, Serialize};
-use std::{borrow::Cow, sync::Arc, time::{Duration, Instant}};
+use std::{
+    borrow::Cow,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// The user property that lists a sink through which a message has passed, as `<cluster id>/<sink name>`. No rule sends a
 /// message through the same sink twice, which ends every loop between brokers.

@@ -33,7 +33,8 @@ pub use connector::{
 pub use credentials::{Secret, TlsSettings};
 pub use provenance::{Elements, Provenance, RuleInput};
 pub use record::{
-    DeadLetter, decode_deliverable, decode_record, edit_record, encode_record, encode_undeliverable, is_rule_output, record_stamp, stamp_record, STAMP_BYTES_MAX,
+    DeadLetter, STAMP_BYTES_MAX, decode_deliverable, decode_record, edit_record, encode_record, encode_undeliverable,
+    is_rule_output, record_stamp, stamp_record,
 };
 pub use record_fields::RecordFields;
 pub use republish::{COPIES_PROPERTY, OUTDATED_PROPERTY};

@@ -2,11 +2,13 @@
 
 use rollcall_resources::integration::{
     DeadLetter, Elements, Provenance, RecordFields, RuleInput, RuleOutput, RuleStatement, SourceDeadLetter,
-    SourceRecord, decode_record, encode_record,
+    SourceRecord, decode_record, edit_record, encode_record, record_stamp, stamp_record,
 };
 use rollcall_resources::{ResourceKind, ResourceWrite, SinkKind, SourceKind};
 use rollcall_test_stored_bytes::stored_in;
-use rollcall_types::{ClientId, EncodedRecord, Message, MessageId, MessageProperties, QoS, Record, RetainedVersion};
+use rollcall_types::{
+    ClientId, ClusterTime, EncodedRecord, Message, MessageId, MessageProperties, QoS, Record, RetainedVersion,
+};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -167,8 +169,14 @@ fn a_provenance_keeps_its_bytes_and_leaves_the_record_readable() {
     });
     let encoded = all.iter().fold(encode_record(&record), |encoded, one| one.append_to(encoded));
     assert_eq!(stored_in(8, "provenance", &[("record", encoded.0.clone())])[0], encoded.0);
-    assert!(Provenance::read_all(&encoded).eq(all));
-    assert_eq!(decode_record(&encoded), Some(record));
+    let mut stamped = encoded.clone();
+    stamp_record(&mut stamped, ClusterTime(300));
+    assert_eq!(stored_in(9, "stamped-record", &[("record", stamped.0.clone())])[0], stamped.0);
+    for (encoded, stamp) in [(encoded, None), (stamped, Some(ClusterTime(300)))] {
+        assert!(Provenance::read_all(&encoded).eq(all.clone()));
+        assert_eq!((decode_record(&encoded).as_ref(), record_stamp(&encoded)), (Some(&record), stamp));
+        assert_eq!(edit_record(&encoded, |_| {}), Some(encoded));
+    }
 }
 
 fn source_letter(payload: Vec<u8>) -> SourceDeadLetter {

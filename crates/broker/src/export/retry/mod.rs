@@ -10,7 +10,8 @@ use super::{
 };
 use rollcall_inbox::{Export, SpoolId};
 use rollcall_resources::integration::{
-    CompiledRule, DeadLetter, Provenance, RecordFields, RuleInput, RuleOutput, decode_record, record_stamp, stamp_record, STAMP_BYTES_MAX, encode_undeliverable,
+    CompiledRule, DeadLetter, Provenance, RecordFields, RuleInput, RuleOutput, STAMP_BYTES_MAX, decode_record,
+    encode_undeliverable, record_stamp, stamp_record,
 };
 use rollcall_types::{EncodedRecord, Record};
 use std::sync::Arc;

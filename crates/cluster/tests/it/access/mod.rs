@@ -1,6 +1,7 @@
 //! Changes from the management API: conditions, repeats, the record of changes, what expires, and the last administrator.
 
 pub(crate) mod certificates;
+mod deadlines;
 mod imports;
 mod manifests;
 pub(crate) mod policies;
@@ -20,7 +21,7 @@ use rollcall_cluster::{
     Condition, Effect, ManagedChange, ManagedRequest, NOTE_BYTES_MAX, NodeAddresses, PasswordHash, Policy, Role,
     ScramKeys, User,
 };
-use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId};
+use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId, WallTime};
 
 pub(crate) fn user(username: &str, role: Role) -> User {
     User { username: username.to_owned(), password_hash: "$argon2id$v=19$stored".to_owned(), role }
@@ -32,7 +33,7 @@ pub(crate) fn block(name: &str, expires_at: Option<u64>) -> BlockRule {
         kind: BlockKind::ClientId,
         include: "bad*".to_owned(),
         excludes: vec!["badger".to_owned()],
-        expires_at: expires_at.map(ClusterTime),
+        expires_at: expires_at.map(WallTime::from_unix_ms),
         remark: "noisy".to_owned(),
     }
 }
@@ -44,8 +45,8 @@ pub(crate) fn token(id: &str, expires_at: Option<u64>) -> ApiToken {
         role: Role::Viewer,
         remark: "dashboard".to_owned(),
         created_by: "root".to_owned(),
-        created_at: ClusterTime(1_000),
-        expires_at: expires_at.map(ClusterTime),
+        created_at: WallTime::from_unix_ms(1_000),
+        expires_at: expires_at.map(WallTime::from_unix_ms),
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn record(sequence: u64, topic: &str, key: &str, payload: impl Into<V
         record,
         request: None,
         may_report_disconnect: true,
-received_at: std::time::Instant::now(),
+        received_at: std::time::Instant::now(),
     }
 }
 

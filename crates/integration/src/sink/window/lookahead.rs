@@ -1,13 +1,13 @@
 //! Lets other keys pass a busy one when the sink itself is the bottleneck. Deferring that backlog would cost throughput,
 //! so a second cursor runs ahead of the read position, and takes only the records of the other keys.
 
-use tokio::time::{Instant, Duration};
 use super::{NO_KEY, Window};
 use crate::sink::render::Renderer;
 use rollcall_inbox::SpoolPosition;
 use rollcall_resources::integration::SinkRecord;
 use rollcall_types::EncodedRecord;
 use std::collections::{BTreeSet, HashMap, HashSet};
+use tokio::time::{Duration, Instant};
 
 /// Records keep the order of the spool until they are this old.
 const LAG_MIN: Duration = Duration::from_millis(200);

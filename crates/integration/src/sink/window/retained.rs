@@ -106,7 +106,7 @@ mod tests {
             record,
             request: None,
             may_report_disconnect: true,
-received_at: std::time::Instant::now(),
+            received_at: std::time::Instant::now(),
         }
     }
 

@@ -47,7 +47,7 @@ impl AlertMuteBody {
             client_id: self.client_id.clone(),
             client_id_pattern: pattern.transpose()?,
             until_ms: self.expires_at,
- tag: 0,
+            tag: 0,
         })
     }
 

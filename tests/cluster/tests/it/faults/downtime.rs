@@ -13,7 +13,7 @@ const DOWN: Duration = Duration::from_secs(3);
 /// Over by the restart, but only if both the idle time and the downtime count.
 const BRIEF_S: u32 = 4;
 const LONG_S: u32 = 600;
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
+pub(super) const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
 /// What clients find after the restart.
 struct Found {

@@ -1,5 +1,6 @@
 //! Nodes that die, stand still, are cut off or copied, or cannot write.
 
+pub(crate) mod clock_jumps;
 pub(crate) mod cut_pair;
 pub(crate) mod disks;
 pub(crate) mod downtime;
