@@ -1,7 +1,7 @@
 //! The header of a backup file.
 
 use crate::{FORMAT_VERSION, FORMAT_VERSION_WITHOUT_SESSIONS, MAGIC, TEXT_BYTES_MAX};
-use rollcall_types::{BackupId, ClusterTime};
+use rollcall_types::{BackupId, WallTime};
 
 /// The metadata in the first block of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -9,7 +9,7 @@ pub struct BackupHeader {
     /// A random id, generated when the backup was created.
     pub id: BackupId,
     /// The cluster time at which the backup started.
-    pub taken_at: ClusterTime,
+    pub taken_at: WallTime,
     /// The number of partitions in the cluster.
     pub partitions: u16,
     pub cluster_id: String,
@@ -30,7 +30,7 @@ impl BackupHeader {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut body = self.id.0.to_vec();
-        body.extend_from_slice(&self.taken_at.0.to_le_bytes());
+        body.extend_from_slice(&self.taken_at.unix_ms().to_le_bytes());
         body.extend_from_slice(&self.partitions.to_le_bytes());
         for text in [&self.cluster_id, &self.cluster_name, &self.program] {
             let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
@@ -56,7 +56,7 @@ impl BackupHeader {
         let (cluster_id, cluster_name, program) = (text()?, text()?, text()?);
         rest.is_empty().then_some(BackupHeader {
             id: BackupId(*id),
-            taken_at: ClusterTime(u64::from_le_bytes(*taken_at)),
+            taken_at: WallTime::from_unix_ms(u64::from_le_bytes(*taken_at)),
             partitions: u16::from_le_bytes(*partitions),
             cluster_id,
             cluster_name,

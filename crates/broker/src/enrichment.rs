@@ -1,7 +1,7 @@
 //! Adds the properties of the publisher's device identity to messages and wills, then applies the enhancement rules.
 
 use crate::metrics::Metrics;
-use rollcall_contracts::Account;
+use rollcall_contracts::{Account, wall_clock};
 use rollcall_resources::{CompiledResource, EnhancementRuleKind};
 use rollcall_routing::hash_of_client;
 use rollcall_rules::ClientInfo;
@@ -13,7 +13,6 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 pub(crate) struct Enricher {
@@ -104,8 +103,7 @@ impl Enricher {
     }
 
     pub(crate) fn next_id(&self) -> MessageId {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let unix_ms = wall_clock().unix_ms();
         MessageId::new(unix_ms, self.node_hash, self.counter.fetch_add(1, Ordering::Relaxed))
     }
 }

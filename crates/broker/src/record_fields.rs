@@ -1,7 +1,6 @@
-//! Timestamps and bounded text for the records that operators read.
+//! Bounded text for the records that operators read.
 
 use rollcall_routing::hash_of_client;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Client ids, user names and topics are truncated to this many bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
@@ -16,9 +15,4 @@ pub(crate) fn shortened_id(client_id: &str) -> String {
         whole if whole.len() == client_id.len() => whole.to_owned(),
         prefix => format!("{prefix}…{:016x}", hash_of_client(client_id)),
     }
-}
-
-pub(crate) fn unix_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }

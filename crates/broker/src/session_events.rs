@@ -144,7 +144,7 @@ impl SessionEvents {
             return;
         }
         let id = self.enricher.next_id();
-        let (client_id, message) = (about.clone(), Arc::new(event_message(topic, json(id.unix_ms()))));
+        let (client_id, message) = (about.clone(), Arc::new(event_message(topic, json(id.time().unix_ms()))));
         if let Some(incarnation) = exporting_in {
             let (client_id, message) = (client_id.clone(), message.clone());
             let record = Record { id, client_id, username: username.into(), address: "".into(), message };

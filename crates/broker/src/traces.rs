@@ -2,15 +2,13 @@
 //!
 //! There are several steps per message and recipient, so they are not replicated. A query asks every node.
 
-use crate::{
-    peers::{
-        PeerClient,
-        wire::{PeerReply, PeerRequest},
-    },
-    record_fields::unix_ms,
+use crate::peers::{
+    PeerClient,
+    wire::{PeerReply, PeerRequest},
 };
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use rollcall_contracts::wall_clock;
 use rollcall_resources::integration::{MessageTraces, NodeTrace, TraceEvent, TraceStep};
 use rollcall_types::{ClientId, MessageId, NodeId};
 use std::{collections::VecDeque, sync::Arc};
@@ -38,7 +36,7 @@ pub struct TraceLog {
 
 impl TraceLog {
     pub(crate) fn new(peer_client: PeerClient, steps_max: usize) -> Self {
-        let complete_since_ms = if steps_max == 0 { u64::MAX } else { unix_ms() };
+        let complete_since_ms = if steps_max == 0 { u64::MAX } else { wall_clock().unix_ms() };
         let steps = Steps { closed: VecDeque::new(), open: Vec::new(), complete_since_ms };
         TraceLog { peer_client, blocks_max: steps_max / BLOCK_STEPS, steps: Mutex::new(steps) }
     }
@@ -46,8 +44,8 @@ impl TraceLog {
     /// Does nothing for a message without a trace id.
     pub fn record(&self, id: Option<MessageId>, client_id: &ClientId, event: TraceEvent) {
         // An id without a time only serves to detect duplicates.
-        let Some(id) = id.filter(|id| id.unix_ms() > 0) else { return };
-        let step = TraceStep { at_ms: unix_ms(), client_id: client_id.clone(), event };
+        let Some(id) = id.filter(|id| id.time().unix_ms() > 0) else { return };
+        let step = TraceStep { at_ms: wall_clock().unix_ms(), client_id: client_id.clone(), event };
         let steps = &mut *self.steps.lock();
         steps.open.push((id, step));
         if steps.open.len() == BLOCK_STEPS {
@@ -69,7 +67,7 @@ impl TraceLog {
         let is_wanted =
             |(of, step): &&(MessageId, TraceStep)| *of == id && client_id.is_none_or(|one| *one == step.client_id);
         let (mut trace, mut bytes) =
-            (NodeTrace { steps: Vec::new(), is_complete: complete_since_ms <= id.unix_ms() }, 0);
+            (NodeTrace { steps: Vec::new(), is_complete: complete_since_ms <= id.time().unix_ms() }, 0);
         for (_, step) in blocks.iter().flat_map(|block| block.iter()).filter(is_wanted) {
             bytes += step.client_id.as_str().len();
             if trace.steps.len() == RESPONSE_STEPS_MAX || bytes > RESPONSE_BYTES_MAX {
@@ -101,7 +99,7 @@ mod tests {
     #[test]
     fn a_trace_is_incomplete_once_later_steps_have_displaced_some() {
         let log = TraceLog::new(PeerClient { links: None }, BLOCK_STEPS);
-        let (id, client_id) = (MessageId::new(unix_ms(), 0, 1), ClientId::new("a").unwrap());
+        let (id, client_id) = (MessageId::new(wall_clock().unix_ms(), 0, 1), ClientId::new("a").unwrap());
         log.record(Some(id), &client_id, TraceEvent::Sent);
         log.record(None, &client_id, TraceEvent::Sent);
         let trace = log.find_local(id, None);

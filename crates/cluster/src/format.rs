@@ -2,7 +2,7 @@
 //! later.
 
 use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, PasswordVerifiers, Resources, WrittenOffsets};
-use rollcall_types::{ClusterTime, NodeId};
+use rollcall_types::{NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub enum SnapshotSection {
     /// Added in format 8.
     Verifiers(PasswordVerifiers),
     /// Added in format 8.
-    LastBackup(ClusterTime),
+    LastBackup(WallTime),
     /// Added in format 9.
     WrittenOffsets(WrittenOffsets),
 }

@@ -1,6 +1,6 @@
 //! A cluster member: its name, data directory, addresses and incarnations.
 
-use rollcall_types::{ClusterTime, Incarnation, NodeId, NodeName};
+use rollcall_types::{Incarnation, NodeId, NodeName, WallTime};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -55,7 +55,7 @@ pub struct Member {
     /// The directory from the last registration, or the directory that the node joined with if it has not registered.
     pub directory: DirectoryId,
     pub addresses: NodeAddresses,
-    pub joined_at: ClusterTime,
+    pub joined_at: WallTime,
     /// The last assigned incarnation, or zero if there is none.
     pub incarnation: Incarnation,
     /// All incarnations up to this one are permanently retired. It is never above `incarnation`.

@@ -21,7 +21,7 @@ use crate::{
     IMPORT_FORMAT, InboxGroups, KnownMember, Liveness, Member, POLICIES_MAX, POLICIES_MAX_FORMAT_7, Policy, Resources,
     RestoreProgress, USERS_MAX, USERS_MAX_FORMAT_7, User,
 };
-use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner, PartitionId, RealTime};
+use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner, PartitionId, RealTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +93,7 @@ pub struct ClusterState {
     pub(crate) verifiers: crate::PasswordVerifiers,
     /// Snapshots store it as a section. A restore does not copy it.
     #[serde(skip)]
-    pub(crate) last_backup_at: Option<ClusterTime>,
+    pub(crate) last_backup_at: Option<WallTime>,
     /// Snapshots store it as a section, unless it is empty. A restore does not copy it.
     #[serde(skip)]
     pub(crate) written_offsets: crate::WrittenOffsets,
@@ -159,7 +159,7 @@ impl ClusterState {
             return Ok(ClusterOutcome::AlreadyFormed { cluster_id: facts.cluster_id.clone() });
         }
         founding.validate().map_err(ClusterRefusal::InvalidFounding)?;
-        let joined_at = self.time;
+        let joined_at = self.real_now();
         self.facts = Some(ClusterSettings {
             cluster_id: founding.cluster_id,
             name: founding.name,
@@ -167,7 +167,7 @@ impl ClusterState {
             replicas: founding.replicas,
             lease_ms: founding.lease_ms,
             offline_record_keep_s: founding.offline_record_keep_s,
-            formed_at: joined_at,
+            formed_at: self.time,
         });
         for founder in founding.members {
             let member = Member {
@@ -296,13 +296,13 @@ impl ClusterState {
     }
 
     /// Returns the real time at which the last applied command was proposed.
-    pub(crate) fn real_now(&self) -> ClusterTime {
+    pub(crate) fn real_now(&self) -> WallTime {
         self.real_time.to_wall_clock(self.time)
     }
 
     /// Returns the real-world time at which a stored backup was last confirmed.
     #[must_use]
-    pub fn last_backup_at(&self) -> Option<ClusterTime> {
+    pub fn last_backup_at(&self) -> Option<WallTime> {
         self.last_backup_at
     }
 

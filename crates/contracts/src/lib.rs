@@ -9,6 +9,7 @@ mod access;
 mod alarms;
 mod backups;
 mod client_control;
+mod clock;
 #[cfg(feature = "mutants")]
 pub mod crash_points;
 mod data_plane;
@@ -54,6 +55,7 @@ pub use access::{
 pub use alarms::{ActiveAlarm, Alarm, AlarmKind, AlarmRecord, AlarmState, Alarms, ClusterAlarms};
 pub use backups::{BackupError, Backups, ChunkStream, RestoreError, RestoreOptions, RestoreSummary, StreamTruncated};
 pub use client_control::{ClientControl, ControlError, SessionPage, SubscriptionState};
+pub use clock::{wall_clock, wall_clock_before};
 pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishAccepted, PublishError};
 pub use device_call::{CallDenied, CallFailure, CallOutcome, DeviceCall};
 pub use diagnostics::Diagnostics;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, HashMap},
     hash::{BuildHasher as _, RandomState},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 const MESSAGES_LOST: &str = "rollcall_messages_lost_total";
@@ -114,10 +114,9 @@ impl LossLedger {
     #[must_use]
     pub fn of_client(&self, client_id: &ClientId) -> Vec<ClientLoss> {
         let (key, now) = (self.hasher.hash_one(client_id), Instant::now());
-        let unix_now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let find = |(reason, account): (&LossReason, &ReasonAccount)| {
             let (count, at) = account.details.lock().of_client(key, now)?;
-            let at_ms = u64::try_from(unix_now.saturating_sub(at.elapsed()).as_millis()).ok()?;
+            let at_ms = crate::wall_clock_before(at.elapsed()).unix_ms();
             Some(ClientLoss { reason: reason.name().to_owned(), count, at_ms })
         };
         self.accounts.iter().filter_map(find).collect()

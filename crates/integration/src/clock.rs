@@ -1,6 +1,7 @@
 //! The clocks and the randomness of a sink or source. Monotonic time is tokio's, which a simulation pauses.
 
 use crate::backoff::Backoff;
+use rollcall_contracts::wall_clock;
 use rollcall_raft::Replication;
 use rollcall_resources::integration::{decode_record, record_stamp};
 use rollcall_types::{ClusterTime, EncodedRecord};
@@ -36,7 +37,7 @@ impl Clock {
     #[must_use]
     pub fn unix_ms(&self) -> u64 {
         match &self.0 {
-            Source::Cluster(_) => crate::unix_ms(),
+            Source::Cluster(_) => wall_clock().unix_ms(),
             Source::Simulated { start, .. } => SIMULATED_START_MS + start.elapsed().as_millis() as u64,
         }
     }
@@ -73,7 +74,7 @@ impl RecordAges {
             // A stored record always precedes the reading.
             Some(at) => self.cluster.since(at.plus_ms(FOLLOWER_DELAY_MS)).max(1),
             // Before format 9, a record has only the wall-clock time of its node.
-            None => self.unix_ms.saturating_sub(decode_record(record)?.id.unix_ms()),
+            None => self.unix_ms.saturating_sub(decode_record(record)?.id.time().unix_ms()),
         })
     }
 

@@ -1,6 +1,7 @@
 //! Stores when the connection history of one inbox group is being recorded, so that queries can tell the gaps.
 
-use crate::{leader::GroupLeader, shared::CHECK_INTERVAL, unix_ms};
+use crate::{leader::GroupLeader, shared::CHECK_INTERVAL};
+use rollcall_contracts::wall_clock;
 use rollcall_inbox::{COVERAGE_FORMAT, COVERAGE_HEARTBEAT_MS, CoverageChange, SpoolChange, SpoolId};
 use tokio::time::sleep;
 
@@ -11,7 +12,7 @@ pub(crate) async fn run(leader: &GroupLeader) {
     loop {
         let (last_ms, was_recording) =
             leader.inspect(|spools| (spools.coverage().heartbeat_ms, spools.coverage().is_recording));
-        let (at_ms, is_recording) = (unix_ms(), records_connections(leader));
+        let (at_ms, is_recording) = (wall_clock().unix_ms(), records_connections(leader));
         let is_due =
             is_recording != was_recording || (is_recording && at_ms.abs_diff(last_ms) >= HEARTBEAT_INTERVAL_MS);
         // Without a quorum of the cluster group no node keeps its lease, so that is an outage too.
@@ -26,7 +27,9 @@ pub(crate) async fn run(leader: &GroupLeader) {
 pub(crate) async fn report_missed_events(leader: &GroupLeader) -> Option<()> {
     let last_ms = leader.inspect(|spools| spools.latest_ms(&SpoolId::ConnectionHistory));
     if let Some(from_ms) = last_ms.filter(|_| can_store(leader) && records_connections(leader)) {
-        leader.try_change(SpoolChange::Coverage(CoverageChange::Missed { from_ms, to_ms: unix_ms() })).await?;
+        leader
+            .try_change(SpoolChange::Coverage(CoverageChange::Missed { from_ms, to_ms: wall_clock().unix_ms() }))
+            .await?;
     }
     Some(())
 }

@@ -1,9 +1,9 @@
 //! Turns the entries of a feed into records for the rules and the history.
 
-use crate::{Integration, unix_ms};
+use crate::Integration;
 use rollcall_broker::{Wills, event_message};
 use rollcall_connectors::RESYNC_PROPERTY;
-use rollcall_contracts::{EventKind, EventsGap, FeedEvent, MissingEvents};
+use rollcall_contracts::{EventKind, EventsGap, FeedEvent, MissingEvents, wall_clock};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::{ClientId, FeedPosition, Message, MessageId, PartitionId, Record};
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ fn entry_id(unix_ms: u64, partition: PartitionId, position: FeedPosition) -> Mes
 /// Returns true for the record of a will or event, whose id has the client's partition in place of a node's hash.
 pub(crate) fn is_from_feed(node: &Integration, record: &Record) -> bool {
     let partition = node.replication.groups().partition_of(&record.client_id);
-    let id = |counter| MessageId::new(record.id.unix_ms(), partition.0, counter);
+    let id = |counter| MessageId::new(record.id.time().unix_ms(), partition.0, counter);
     (id(0)..=id(u64::MAX)).contains(&record.id)
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn of_status(
             new_record(0, client_id.clone(), ("", ""), event_message(kind.topic(), event.to_string()))
         }
     };
-    let now = unix_ms();
+    let now = wall_clock().unix_ms();
     let mut event: Value = serde_json::from_slice(&original.message.payload).ok()?;
     event.as_object_mut()?.extend([("timestamp".to_owned(), json!(now)), ("resync".to_owned(), json!(true))]);
     let mut message = event_message(&original.message.topic, event.to_string());
@@ -76,7 +76,7 @@ pub(crate) fn of_gap(node: &Integration, missing: MissingEvents) -> Option<Recor
     let groups = node.replication.groups();
     let name = groups.name_of(groups.me())?;
     let message = event_message(EventsGap::TOPIC, EventsGap { node: &name.0, missing: Some(missing) }.to_json());
-    Some(new_record(unix_ms(), ClientId::new(GAP_CLIENT_ID).ok()?, ("", ""), message))
+    Some(new_record(wall_clock().unix_ms(), ClientId::new(GAP_CLIENT_ID).ok()?, ("", ""), message))
 }
 
 fn new_record(unix_ms: u64, client_id: ClientId, (username, address): (&str, &str), message: Message) -> Record {

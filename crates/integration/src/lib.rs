@@ -47,9 +47,3 @@ pub use shared::{CatchUp, Integration, IntegrationConfig};
 pub use sink::{Connectors, SinkLog, Straggler, deliver};
 pub use source::{Dispatched, SourceHost, consume};
 pub use source_limits::SourceLimits;
-
-use std::time::{SystemTime, UNIX_EPOCH};
-
-fn unix_ms() -> u64 {
-    u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
-}

@@ -47,7 +47,7 @@ impl PublishTimes {
     /// The store has only the time of the republish, whose original may be older. That is harmless for a will or a
     /// disconnect, which is outdated once its client is online, but must not suppress a connect.
     async fn was_overtaken_before_start(&self, node: &Integration, one: &SinkRecord) -> bool {
-        let unknown = one.record.id.unix_ms()..self.started_at_ms;
+        let unknown = one.record.id.time().unix_ms()..self.started_at_ms;
         if !one.may_report_disconnect || unknown.is_empty() {
             return false;
         }
@@ -61,12 +61,12 @@ impl PublishTimes {
         if self.newer.len() >= GENERATION_SIZE {
             self.older = mem::take(&mut self.newer);
         }
-        self.newer.insert(self.hasher.hash_one(client_and_topic), message.unix_ms());
+        self.newer.insert(self.hasher.hash_one(client_and_topic), message.time().unix_ms());
     }
 
     fn has_overtaken(&self, client_and_topic: (&str, &str), will: MessageId) -> bool {
         let key = self.hasher.hash_one(client_and_topic);
-        self.newer.get(&key).or_else(|| self.older.get(&key)).is_some_and(|at_ms| *at_ms >= will.unix_ms())
+        self.newer.get(&key).or_else(|| self.older.get(&key)).is_some_and(|at_ms| *at_ms >= will.time().unix_ms())
     }
 }
 

@@ -8,12 +8,11 @@ use crate::{
     republish_window::PublishWindow,
     retain_only,
     source::{CLUSTER_UNAVAILABLE, QUOTA_TIMEOUT, Verdict, verdict},
-    unix_ms,
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use rollcall_broker::{AdmitError, AdmittedMessage, PublishProgress, RepublishMode, Republisher};
-use rollcall_contracts::InboxLog as _;
+use rollcall_contracts::{InboxLog as _, wall_clock};
 use rollcall_resources::integration::{
     BatchOutcome, CompiledSink, ConnectorError, RecordOutcome, Sink, SinkRecord, SinkTarget, VIA_PROPERTY,
 };
@@ -55,7 +54,7 @@ pub(crate) fn sink(leader: &GroupLeader, name: &Arc<str>, settings: &CompiledSin
         name: name.clone(),
         skips_rules: matches!(&settings.target, SinkTarget::Republish(own) if own.skip_rules),
         window: PublishWindow::new(&limits),
-        publish_times: PublishTimes::new(unix_ms()),
+        publish_times: PublishTimes::new(wall_clock().unix_ms()),
         attempts: Attempts::default(),
     })
 }

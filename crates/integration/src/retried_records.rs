@@ -49,7 +49,7 @@ async fn mark_outdated(
     let listing = node.replication.retained().list(TopicSelection { filter: &topic, prefix: "" }, None, 1).await;
     let origin = listing.map_err(|_| IntegrationError::Unavailable)?.messages.pop().and_then(|one| one.origin);
     let mark = |message: &mut Message| message.properties.user.insert(0, (OUTDATED_PROPERTY.to_owned(), String::new()));
-    if origin.is_some_and(|origin| origin.at_ms >= record.id.unix_ms())
+    if origin.is_some_and(|origin| origin.at_ms >= record.id.time().unix_ms())
         && let Some(marked) = edit_record(encoded, mark)
     {
         *encoded = marked;

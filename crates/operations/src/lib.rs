@@ -19,4 +19,3 @@ pub mod quota;
 pub mod rebalance;
 pub mod resources;
 pub mod statistics;
-mod wall_clock;

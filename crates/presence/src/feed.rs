@@ -42,16 +42,14 @@ impl FeedEntry {
     #[must_use]
     pub fn in_real_time(self: &Arc<FeedEntry>, real_time: &RealTime) -> Arc<FeedEntry> {
         let connected_at = self.facts.as_ref().map(ConnectionDetails::connected_at);
-        if real_time.to_wall_clock(self.at) == self.at
-            && connected_at.is_none_or(|at| real_time.to_wall_clock(at) == at)
-        {
+        if real_time.for_display(self.at) == self.at && connected_at.is_none_or(|at| real_time.for_display(at) == at) {
             return Arc::clone(self);
         }
         let facts = self.facts.clone().map(|facts| {
             let facts = UnpackedConnectionDetails::from(facts);
-            UnpackedConnectionDetails { connected_at: real_time.to_wall_clock(facts.connected_at), ..facts }.into()
+            UnpackedConnectionDetails { connected_at: real_time.for_display(facts.connected_at), ..facts }.into()
         });
-        Arc::new(FeedEntry { at: real_time.to_wall_clock(self.at), facts, ..FeedEntry::clone(self) })
+        Arc::new(FeedEntry { at: real_time.for_display(self.at), facts, ..FeedEntry::clone(self) })
     }
 }
 

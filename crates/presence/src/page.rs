@@ -79,7 +79,7 @@ impl ClientFilter {
 }
 
 pub(crate) fn last_change_time(record: &Record, real_time: &RealTime) -> ClusterTime {
-    real_time.to_wall_clock(record.offline().map_or(record.connected_at(), |offline| offline.at))
+    real_time.for_display(record.offline().map_or(record.connected_at(), |offline| offline.at))
 }
 
 /// The position at which a page of a client listing starts. The client id it refers to does not have to exist.
@@ -121,7 +121,7 @@ impl PartitionState {
     #[must_use]
     pub fn last_disconnect(&self, client_id: &ClientId) -> Option<Offline> {
         let Offline { at, reason } = self.record(client_id.as_str())?.last_disconnect()?;
-        Some(Offline { at: self.real_time.to_wall_clock(at), reason })
+        Some(Offline { at: self.real_time.for_display(at), reason })
     }
 
     /// Returns the next page of clients that match the filter, ordered by client id.

@@ -1,5 +1,6 @@
 //! The cluster-wide id of a published message.
 
+use crate::WallTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -29,10 +30,10 @@ impl MessageId {
         u128::from_str_radix(text, 16).ok().filter(|_| is_hex).map(MessageId)
     }
 
-    /// Returns when the broker received the message, in milliseconds since the Unix epoch.
+    /// Returns when the broker received the message, by the wall clock of that node.
     #[must_use]
-    pub fn unix_ms(self) -> u64 {
-        (self.0 >> 80) as u64
+    pub fn time(self) -> WallTime {
+        WallTime::from_unix_ms((self.0 >> 80) as u64)
     }
 }
 
@@ -50,6 +51,9 @@ mod tests {
     #[test]
     fn a_message_id_starts_with_its_time() {
         let id = MessageId::new(0x019b_0000_0001, 3, u64::MAX);
-        assert_eq!((id.to_string().as_str(), id.unix_ms()), ("019B000000010003FFFFFFFFFFFFFFFF", 0x019b_0000_0001));
+        assert_eq!(
+            (id.to_string().as_str(), id.time().unix_ms()),
+            ("019B000000010003FFFFFFFFFFFFFFFF", 0x019b_0000_0001)
+        );
     }
 }

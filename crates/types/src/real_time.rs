@@ -47,9 +47,15 @@ impl RealTime {
         ClusterTime(time.unix_ms()).shifted(self.offset_ms().saturating_neg())
     }
 
-    /// Converts a cluster time to wall-clock time in milliseconds since the Unix epoch.
+    /// Returns what the wall clock showed at this cluster time.
     #[must_use]
-    pub fn to_wall_clock(&self, time: ClusterTime) -> ClusterTime {
+    pub fn to_wall_clock(&self, time: ClusterTime) -> WallTime {
+        WallTime::from_unix_ms(self.for_display(time).0)
+    }
+
+    /// Like [`Self::to_wall_clock`], for the copy of a stored record that goes into a response or an event.
+    #[must_use]
+    pub fn for_display(&self, time: ClusterTime) -> ClusterTime {
         let later = self.notes.partition_point(|(from, _)| *from <= time);
         let ahead_ms = later.checked_sub(1).map_or(0, |last| self.notes[last].1);
         ClusterTime(time.0.saturating_add_signed(ahead_ms))
@@ -63,11 +69,11 @@ mod tests {
     #[test]
     fn each_time_is_converted_by_what_was_noted_last_before_it() {
         let mut real = RealTime::default();
-        assert_eq!((real.to_wall_clock(ClusterTime(7)), real.offset_ms()), (ClusterTime(7), 0));
+        assert_eq!((real.for_display(ClusterTime(7)), real.offset_ms()), (ClusterTime(7), 0));
         real.record_offset(ClusterTime(100), 3_600_000);
         real.record_offset(ClusterTime(200), -50);
         real.record_offset(ClusterTime(250), -50);
-        let real_times = [99, 100, 199, 200, 300].map(|time| real.to_wall_clock(ClusterTime(time)).0);
+        let real_times = [99, 100, 199, 200, 300].map(|time| real.for_display(ClusterTime(time)).0);
         assert_eq!(real_times, [99, 3_600_100, 3_600_199, 150, 250]);
         assert_eq!((real.offset_ms(), real.notes.len()), (-50, 2));
     }
@@ -79,7 +85,7 @@ mod tests {
             real.record_offset(ClusterTime(number * 10), i64::try_from(number).unwrap_or(0) * 1000);
         }
         assert_eq!(real.notes.len(), OFFSETS_MAX);
-        assert_eq!(real.to_wall_clock(ClusterTime(10_005)), ClusterTime(1_010_005));
-        assert_eq!(real.to_wall_clock(ClusterTime(5)), ClusterTime(5 + 937_000));
+        assert_eq!(real.for_display(ClusterTime(10_005)), ClusterTime(1_010_005));
+        assert_eq!(real.for_display(ClusterTime(5)), ClusterTime(5 + 937_000));
     }
 }

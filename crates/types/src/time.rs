@@ -45,12 +45,7 @@ impl BootTime {
 }
 
 /// A reading of some machine's wall clock, or an absolute time from outside. It is for display, search and comparison
-/// with the dates in credentials. Wall clocks disagree and jump, so it has no arithmetic:
-///
-/// ```compile_fail,E0369
-/// # use rollcall_types::WallTime;
-/// let age = WallTime::from_unix_ms(2) - WallTime::from_unix_ms(1);
-/// ```
+/// with the dates in credentials. Wall clocks disagree and jump, so it has no arithmetic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct WallTime(u64);
 

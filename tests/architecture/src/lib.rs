@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bans;
+pub mod clocks;
 pub mod examples;
 pub mod layers;
 pub mod metric_names;

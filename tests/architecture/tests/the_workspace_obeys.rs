@@ -6,7 +6,7 @@
 use rollcall_test_architecture::layers::LayerTable;
 use rollcall_test_architecture::sources::SourceFile;
 use rollcall_test_architecture::workspace::{self, from_root, root};
-use rollcall_test_architecture::{Breaches, bans, examples, metric_names, modules, pages, sources};
+use rollcall_test_architecture::{Breaches, bans, clocks, examples, metric_names, modules, pages, sources};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -48,6 +48,13 @@ fn dependencies_follow_the_declared_layers() {
     let packages = workspace::packages().unwrap();
     assert!(packages.len() > 15, "cargo reported too few packages");
     assert_none(table.breaches(&packages));
+}
+
+#[test]
+fn no_duration_comes_from_a_wall_clock() {
+    assert_none(clocks::breaches(&sources_under(&["crates"], &["rs"])));
+    let text = "let age = wall_clock().unix_ms() - then;".to_owned();
+    assert_eq!(clocks::breaches(&[SourceFile { path: "crates/broker/src/a.rs".to_owned(), text }]).len(), 1);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use rollcall_backup::{
     BODY_BYTES_MAX, BackupFileError, BackupHeader, BackupPart, BackupReader, BackupWriter, FORMAT_VERSION, MAGIC,
 };
-use rollcall_types::{BackupId, ClusterTime, GroupId, InboxGroup, LogIndex};
+use rollcall_types::{BackupId, GroupId, InboxGroup, LogIndex, WallTime};
 use std::fmt::Write as _;
 
 const STATES: [&[u8]; 3] = [b"accounts", b"", b"clients and messages"];
@@ -15,7 +15,7 @@ const FIRST: &str = include_str!("../bytes/v1/backup.hex");
 fn head() -> BackupHeader {
     BackupHeader {
         id: BackupId([7; 16]),
-        taken_at: ClusterTime(1_700_000_000_000),
+        taken_at: WallTime::from_unix_ms(1_700_000_000_000),
         partitions: 2,
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         cluster_name: "l\u{e4}b".to_owned(),

@@ -30,7 +30,7 @@ impl DuplicateFilter {
         let Some(sent) = self.0.as_mut().filter(|_| delivery.group.is_none()) else { return false };
         let Some(id) = delivery.message.properties.trace_id() else { return false };
         // The retained store keeps the ids of the message history, and every SUBSCRIBE gets its own copy.
-        if delivery.retain && id.unix_ms() > 0 {
+        if delivery.retain && id.time().unix_ms() > 0 {
             return false;
         }
         let is_direct = delivery.qos == QoS::AtMostOnce;

@@ -1,11 +1,10 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
-use crate::{
-    connect::Connector, connection::Connection, metrics::Metrics, record_fields::unix_ms,
-    wills::reconnect::PreviousWills,
-};
+use crate::{connect::Connector, connection::Connection, metrics::Metrics, wills::reconnect::PreviousWills};
 use futures_util::future::BoxFuture;
-use rollcall_contracts::{ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant};
+use rollcall_contracts::{
+    ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant, wall_clock,
+};
 use rollcall_session::ConnectRequest;
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc, time::Duration};
@@ -57,7 +56,7 @@ impl Connector {
         self.expiries.untrack(connection);
         self.access.logins.keep_offline(connection);
         self.registry.unregister(connection);
-        let end = Some(ConnectionEnd { at_ms: unix_ms(), reason: reason.name().to_owned() });
+        let end = Some(ConnectionEnd { at_ms: wall_clock().unix_ms(), reason: reason.name().to_owned() });
         self.closed.record(&connection.client_id, ConnectionRecord { end, ..connection.describe() });
         let detached = self.sessions.detach_from_inbox(&connection.session, false);
         self.sessions.detach_connection(connection);

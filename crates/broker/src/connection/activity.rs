@@ -1,10 +1,7 @@
 //! What operators can see of one connection, including why its messages reached no subscriber.
 
-use crate::{
-    connection::Connection,
-    record_fields::{truncated, unix_ms},
-};
-use rollcall_contracts::{ConnectionRecord, UndeliveredMessages, filter_matches};
+use crate::{connection::Connection, record_fields::truncated};
+use rollcall_contracts::{ConnectionRecord, UndeliveredMessages, filter_matches, wall_clock};
 use rollcall_types::split_shared;
 use std::sync::atomic::Ordering;
 
@@ -41,7 +38,7 @@ impl Connection {
 
     /// Does not wait for other connections, and allocates nothing for a topic that repeats.
     pub(crate) fn record_finding(&self, cause: UndeliveredCause, topic: &str) {
-        let (topic, at_ms) = (truncated(topic), unix_ms());
+        let (topic, at_ms) = (truncated(topic), wall_clock().unix_ms());
         let mut undelivered = self.undelivered.lock();
         self.has_undelivered.store(true, Ordering::Relaxed);
         let entries = undelivered.get_or_insert_default();

@@ -28,11 +28,10 @@ use crate::{
         traffic::PacketCounters,
     },
     metrics::Metrics,
-    record_fields::unix_ms,
 };
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, LeaseGate, LossReason, WillGuard, mutants::Mutant};
+use rollcall_contracts::{Account, LeaseGate, LossReason, WillGuard, mutants::Mutant, wall_clock};
 use rollcall_session::{CloseReason, Outgoing, OutgoingPublish, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol, QoS};
 use std::{
@@ -138,7 +137,7 @@ impl Connection {
             received: PacketCounters::default(),
             sent: PacketCounters::default(),
             protocol: identity.protocol,
-            connected_at_ms: unix_ms(),
+            connected_at_ms: wall_clock().unix_ms(),
             undelivered: Mutex::default(),
             has_undelivered: AtomicBool::new(false),
             migrated_to: OnceLock::new(),

@@ -1,9 +1,9 @@
 //! Buffers this node's packets for the packet traces that are running. The node that serves the operator polls each
 //! trace, and a trace that is no longer polled expires.
 
-use crate::{peers::wire::TracePage, record_fields::unix_ms};
+use crate::peers::wire::TracePage;
 use parking_lot::{Mutex, RwLock};
-use rollcall_contracts::{PacketFilter, TracedPacket, filter_matches};
+use rollcall_contracts::{PacketFilter, TracedPacket, filter_matches, wall_clock};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -43,7 +43,7 @@ impl PacketTraces {
             if selects(&trace.filter, client_id, topics) {
                 let mut page = trace.page.lock();
                 if page.packets.len() < PACKETS_PER_POLL_MAX {
-                    page.packets.push(TracedPacket { at_ms: unix_ms(), ..describe() });
+                    page.packets.push(TracedPacket { at_ms: wall_clock().unix_ms(), ..describe() });
                 } else {
                     page.dropped += 1;
                 }

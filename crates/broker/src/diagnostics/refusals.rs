@@ -10,13 +10,13 @@ use crate::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
         wire::{PeerReply, PeerRequest},
     },
-    record_fields::{shortened_id, truncated, unix_ms},
+    record_fields::{shortened_id, truncated},
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    REFUSAL_HISTORY_MAX, Refusal, RefusalQuery, RefusalRecord, RefusalSearchResult, Refusals, SessionLinks,
+    REFUSAL_HISTORY_MAX, Refusal, RefusalQuery, RefusalRecord, RefusalSearchResult, Refusals, SessionLinks, wall_clock,
 };
 use rollcall_types::NodeId;
 use std::cmp::Reverse;
@@ -45,7 +45,7 @@ impl RefusalLog {
         let DeniedClient { address, client_id, username } = client;
         tracing::debug!(address, client_id, username, cause, why, action = detail.action.name(), "denied a client");
         let (client_id, username) = (client_id.map(shortened_id), username.map(|name| truncated(name).to_owned()));
-        let refusal = Refusal { at_ms: unix_ms(), times: 1, address, client_id, username, cause, why };
+        let refusal = Refusal { at_ms: wall_clock().unix_ms(), times: 1, address, client_id, username, cause, why };
         self.store.lock().insert(RefusalRecord { refusal, detail });
     }
 

@@ -78,7 +78,7 @@ pub(super) fn count_copies(
     exports.extend(counted);
     if !stopped.is_empty() {
         let reason = format!("a chain of rules makes {copies} messages of one, and the limit is {COPIES_MAX}");
-        exports.push(stopped.into_letter(encode_undeliverable(original, reason), original.id.unix_ms()));
+        exports.push(stopped.into_letter(encode_undeliverable(original, reason), original.id.time().unix_ms()));
     }
 }
 

@@ -196,7 +196,7 @@ impl Exporter {
         let fields = RecordFields::new(record).on_node(&self.config.node_name);
         let empty = Export {
             record: self.no_record.clone(),
-            unix_ms: record.id.unix_ms(),
+            unix_ms: record.id.time().unix_ms(),
             spools: Vec::new(),
             dropped: Vec::new(),
         };
@@ -408,7 +408,7 @@ impl Exporter {
 
     fn report_rule_failure(&self, rule: &str, record: &Record, error: &RuleError) {
         Metrics::record_rule_failure(rule);
-        let total = self.rule_counters.record_error(rule, record.id.unix_ms(), error.to_string());
+        let total = self.rule_counters.record_error(rule, record.id.time().unix_ms(), error.to_string());
         // Logged less and less often, because publishers decide how often this happens.
         if total.is_power_of_two() {
             tracing::warn!(rule, topic = ?record.message.topic, %error, total, "a rule failed and skipped a message");

@@ -30,7 +30,7 @@ pub(super) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
         let removed = std::mem::replace(&mut largest.record, Arc::new(EncodedRecord(Vec::new())));
         withheld.add(removed, std::mem::take(&mut largest.spools));
     }
-    exports.push(withheld.into_letter(record, original.id.unix_ms()));
+    exports.push(withheld.into_letter(record, original.id.time().unix_ms()));
 }
 
 impl PlannedExports {

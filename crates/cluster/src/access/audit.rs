@@ -2,7 +2,7 @@
 //! that makes a change also writes its audit record.
 
 use crate::AuditAction;
-use rollcall_types::ClusterTime;
+use rollcall_types::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -28,7 +28,7 @@ pub struct Actor {
 pub struct AuditRecord {
     /// The sequence number of the change, counted from 1 since the cluster was bootstrapped.
     pub number: u64,
-    pub at: ClusterTime,
+    pub at: WallTime,
     pub by: Actor,
     /// The name of the operation, such as `put_user`.
     pub action: String,

@@ -4,7 +4,7 @@
 //! The id of an authority or a certificate is the hex-encoded SHA-256 hash of its DER encoding.
 
 use crate::AccessState;
-use rollcall_types::ClusterTime;
+use rollcall_types::WallTime;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
@@ -25,8 +25,8 @@ pub struct Authority {
     pub not_before_s: u64,
     /// The end of the validity period, in seconds since the Unix epoch.
     pub not_after_s: u64,
-    pub registered_at: ClusterTime,
-    pub changed_at: ClusterTime,
+    pub registered_at: WallTime,
+    pub changed_at: WallTime,
 }
 
 impl fmt::Debug for Authority {
@@ -81,8 +81,8 @@ pub struct DeviceCertificate {
     pub not_before_s: u64,
     /// The end of the validity period, in seconds since the Unix epoch.
     pub not_after_s: u64,
-    pub registered_at: ClusterTime,
-    pub changed_at: ClusterTime,
+    pub registered_at: WallTime,
+    pub changed_at: WallTime,
 }
 
 impl AccessState {

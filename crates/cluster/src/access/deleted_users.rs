@@ -2,7 +2,7 @@
 //! client's identity stores this time at login. If the time is greater later, the client's user has been deleted.
 
 use crate::USERS_MAX;
-use rollcall_types::ClusterTime;
+use rollcall_types::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ impl DeletedUsers {
     }
 
     /// Frees the space for all names in one pass. At the limit, `record` alone would scan the map for each name.
-    pub(crate) fn record_all(&mut self, names: &BTreeSet<String>, now: ClusterTime) {
+    pub(crate) fn record_all(&mut self, names: &BTreeSet<String>, now: WallTime) {
         let added = names.iter().filter(|name| self.last_deletion(name).is_none()).count();
         let excess = (self.0.len() + added).saturating_sub(DELETED_USERS_MAX);
         if excess > 0 {
@@ -43,8 +43,8 @@ impl DeletedUsers {
         }
     }
 
-    pub(crate) fn record(&mut self, username: &str, now: ClusterTime) {
-        let before = self.last_deletion(username);
+    pub(crate) fn record(&mut self, username: &str, now: WallTime) {
+        let (before, now) = (self.last_deletion(username), ClusterTime(now.unix_ms()));
         if before.is_none()
             && self.0.len() >= DELETED_USERS_MAX
             && let Some(oldest) = self.0.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())
@@ -63,7 +63,7 @@ mod tests {
     fn each_deletion_of_a_name_is_later_than_the_last_even_if_the_clock_is_not() {
         let mut deleted = DeletedUsers::default();
         for (now, recorded) in [(100, 100), (100, 101), (5, 102), (200, 200)] {
-            deleted.record("ada", ClusterTime(now));
+            deleted.record("ada", WallTime::from_unix_ms(now));
             assert_eq!(deleted.last_deletion("ada"), Some(ClusterTime(recorded)));
         }
         assert_eq!(deleted.last_deletion("bob"), None);
@@ -73,11 +73,11 @@ mod tests {
     fn the_oldest_deletion_is_dropped_at_the_limit() {
         let mut deleted = DeletedUsers::default();
         for number in 0..=DELETED_USERS_MAX as u64 {
-            deleted.record(&number.to_string(), ClusterTime(number));
+            deleted.record(&number.to_string(), WallTime::from_unix_ms(number));
         }
         assert_eq!((deleted.0.len(), deleted.last_deletion("0")), (DELETED_USERS_MAX, None));
 
-        deleted.record_all(&["1", "a", "b"].map(String::from).into(), ClusterTime(0));
+        deleted.record_all(&["1", "a", "b"].map(String::from).into(), WallTime::from_unix_ms(0));
         let times = ["1", "2", "3", "4", "a", "b"].map(|name| deleted.last_deletion(name).map(|at| at.0));
         assert_eq!(times, [Some(2), None, None, Some(4), Some(0), Some(0)]);
     }

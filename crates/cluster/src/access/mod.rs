@@ -15,7 +15,7 @@ pub(crate) mod user_import;
 pub(crate) mod verifiers;
 
 use crate::{AUDIT_RECORDS_MAX, Actor, ApiToken, AuditRecord, Authority, BlockRule, DeviceCertificate, ScramKeys};
-use rollcall_types::{ClusterTime, NodeId};
+use rollcall_types::{NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -76,7 +76,7 @@ impl AccessState {
 
     pub(crate) fn append_audit_record(
         &mut self,
-        at: ClusterTime,
+        at: WallTime,
         by: Actor,
         request: u64,
         (action, object, detail): AuditSummary,

@@ -14,7 +14,7 @@ impl ClusterState {
     pub fn precondition_for(&self, only_if: Condition, change: &ManagedChange) -> Result<Condition, ClusterRefusal> {
         let ManagedChange::DeleteCertificate { id } = change else { return Ok(only_if) };
         let Some(certificate) = self.access.certificates.get(id) else { return Ok(only_if) };
-        let expired = certificate.not_after_s.saturating_mul(1_000) <= self.real_now().0;
+        let expired = certificate.not_after_s.saturating_mul(1_000) <= self.real_now().unix_ms();
         match only_if {
             _ if certificate.state == CertificateState::Revoked && !expired => Err(ClusterRefusal::CertificateRevoked),
             // Require the certificate to be unchanged, so that the deletion fails if the certificate is revoked before

@@ -7,7 +7,7 @@ use rollcall_cluster::{
     DeviceCertificate, ManagedChange, ManagedRequest, NodeAddresses, PasswordHash, Policy, Role, ScramKeys,
 };
 use rollcall_test_stored_bytes::hold_in;
-use rollcall_types::{ClusterTime, Incarnation, NodeId, NodeName};
+use rollcall_types::{Incarnation, NodeId, NodeName, WallTime};
 
 fn keys() -> ScramKeys {
     ScramKeys { salt: vec![1, 2], iterations: 300, stored_key: [3; 32], server_key: [4; 32] }
@@ -20,8 +20,8 @@ pub(crate) fn authority() -> Authority {
         active: true,
         not_before_s: 1,
         not_after_s: 2_000_000_000,
-        registered_at: ClusterTime(0),
-        changed_at: ClusterTime(0),
+        registered_at: WallTime::from_unix_ms(0),
+        changed_at: WallTime::from_unix_ms(0),
     }
 }
 
@@ -35,8 +35,8 @@ pub(crate) fn certificate(state: CertificateState) -> DeviceCertificate {
         just_in_time: false,
         not_before_s: 1,
         not_after_s: 2_000_000_000,
-        registered_at: ClusterTime(0),
-        changed_at: ClusterTime(0),
+        registered_at: WallTime::from_unix_ms(0),
+        changed_at: WallTime::from_unix_ms(0),
     }
 }
 
@@ -130,7 +130,7 @@ fn audit_note_encoding_is_stable() {
         [("test", AuditAction::TestConnection), ("skip", AuditAction::SkipRecord), ("resync", AuditAction::ResyncSink)];
     hold_in(8, "note-sinks", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
     hold_in(8, "note-backup", &[managed(("confirm", note(AuditAction::ConfirmBackup, "07", "")))]);
-    let section = rollcall_cluster::SnapshotSection::LastBackup(rollcall_types::ClusterTime(1_700_000_000_000));
+    let section = rollcall_cluster::SnapshotSection::LastBackup(WallTime::from_unix_ms(1_700_000_000_000));
     hold_in(8, "section-last-backup", &[("confirmed", section)]);
     hold_in(8, "note-fleets", &[managed(("retire", note(AuditAction::RetireDevices, "out", "")))]);
 }

@@ -86,7 +86,7 @@ fn attributes(source: &str, record: &SinkRecord) -> impl Iterator<Item = (&'stat
         ("source", json!(source)),
         ("type", json!(EVENT_TYPE)),
         ("subject", json!(message.topic)),
-        ("time", json!(rfc3339(id.unix_ms()))),
+        ("time", json!(rfc3339(id.time().unix_ms()))),
         ("partitionkey", json!(record.key)),
         ("rollcallstream", json!(record.stream)),
         // A string, because a CloudEvents integer has 32 bits.

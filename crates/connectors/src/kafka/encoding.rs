@@ -18,7 +18,7 @@ pub(super) fn encode(record: &SinkRecord, tombstones: bool) -> Record {
     if tombstones && payload.is_empty() && encoded.key.is_some() {
         encoded.value = None;
     }
-    encoded.timestamp = i64::try_from(record.record.id.unix_ms()).ok();
+    encoded.timestamp = i64::try_from(record.record.id.time().unix_ms()).ok();
     encoded.headers =
         headers.into_iter().map(|(name, value)| (name.into_owned(), Some(copy(value.as_bytes())))).collect();
     encoded

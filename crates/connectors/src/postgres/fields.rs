@@ -102,7 +102,7 @@ impl<'a> Fields<'a> {
             ("topic", []) => text(&message.topic),
             ("qos", []) => Value::Json((message.qos as u8).to_string().into()),
             ("retain", []) => Value::Json(message.retain.to_string().into()),
-            ("timestamp", []) => Value::Json(id.unix_ms().to_string().into()),
+            ("timestamp", []) => Value::Json(id.time().unix_ms().to_string().into()),
             ("payload", []) => Value::Bytes(message.payload.as_slice().into()),
             ("user_properties", []) => {
                 Value::Json(serde_json::Value::from_iter(properties.cloned()).to_string().into())

@@ -109,7 +109,7 @@ impl Position {
     pub(super) fn outcomes(&mut self, batch: &[SinkRecord]) -> Vec<RecordOutcome> {
         // A cluster that starts from a copy of its disks uses sequence numbers again, for newer records.
         let reused =
-            batch.iter().filter(|one| self.is_settled(one.sequence) && one.record.id.unix_ms() > self.newest_ms);
+            batch.iter().filter(|one| self.is_settled(one.sequence) && one.record.id.time().unix_ms() > self.newest_ms);
         if let Some(next) = reused.map(|one| one.sequence).min() {
             self.next = next;
             self.retain_pages(0..next / PAGE_SEQUENCES + 1);
@@ -142,7 +142,7 @@ impl Position {
             return;
         }
         self.mark_settled(sequence);
-        self.newest_ms = self.newest_ms.max(record.record.id.unix_ms());
+        self.newest_ms = self.newest_ms.max(record.record.id.time().unix_ms());
         if let Some(reason) = rejection {
             // The database must accept this text in any encoding.
             let reason = reason.replace(|one| !matches!(one, ' '..='~'), "?");

@@ -34,7 +34,7 @@ pub(super) fn encode(record: &SinkRecord, topic: Option<Resource>, is_fifo: bool
         message_id: record.record.id.to_string(),
         body_encoding: protocol::ENCODING_IDENTITY,
         message_type: if is_fifo { protocol::TYPE_FIFO } else { protocol::TYPE_NORMAL },
-        born_at: Some(Duration::from_millis(record.record.id.unix_ms()).into()),
+        born_at: Some(Duration::from_millis(record.record.id.time().unix_ms()).into()),
         message_group: if is_fifo { key_or_hash(&record.key, GROUP_BYTES_MAX) } else { String::new() },
         ..SystemProperties::default()
     };

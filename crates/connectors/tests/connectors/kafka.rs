@@ -78,7 +78,7 @@ async fn records_keep_their_content(server: &Kafka) {
         let stored = server.read(compression);
         assert_eq!((&stored[0].key, &stored[0].value), (&Some("key".into()), &Some(all_bytes())));
         assert_eq!((&stored[1].key, &stored[1].value), (&None, &Some(Vec::new())));
-        assert_eq!(stored[0].timestamp_ms, batch[0].record.id.unix_ms());
+        assert_eq!(stored[0].timestamp_ms, batch[0].record.id.time().unix_ms());
         let headers =
             batch[0].headers().into_iter().map(|(name, value)| (name.into_owned(), value.as_bytes().to_vec()));
         assert_eq!(stored[0].headers, headers.collect::<Vec<_>>());

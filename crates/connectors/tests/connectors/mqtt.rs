@@ -50,7 +50,7 @@ async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<SourceRecord> {
 }
 
 fn received_ago(seconds: u64) -> std::time::Instant {
-    std::time::Instant::now() - Duration::from_secs(seconds)
+    std::time::Instant::now() - std::time::Duration::from_secs(seconds)
 }
 
 fn payloads(records: &[SourceRecord]) -> Vec<&str> {

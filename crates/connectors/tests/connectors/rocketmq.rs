@@ -64,7 +64,7 @@ async fn each_message_has_its_own_request(server: &RocketMq) {
     server.create_topic("single", 1, "NORMAL");
     let mut batch = numbered("single", 0..200);
     for one in &mut batch {
-        one.record.id = MessageId::new(one.record.id.unix_ms() + one.sequence, 1, rand::random());
+        one.record.id = MessageId::new(one.record.id.time().unix_ms() + one.sequence, 1, rand::random());
     }
     assert_eq!(send(&mut *sink(&server.endpoint(), json!({})), &batch).await, []);
     let stored = server.read("single");
@@ -98,7 +98,7 @@ async fn clients_cannot_inject_properties(server: &RocketMq) {
     assert_eq!(send(&mut *sink(&server.endpoint(), json!({"batch_requests": true})), &batch).await, []);
     let stored = server.read("content");
     assert_eq!((&stored[0].key, &stored[0].value), (&Some("key".into()), &Some(all_bytes())));
-    assert_eq!(stored[0].timestamp_ms, batch[0].record.id.unix_ms());
+    assert_eq!(stored[0].timestamp_ms, batch[0].record.id.time().unix_ms());
     let expected = [
         ("UNIQ_KEY", &*batch[0].record.id.to_string()),
         ("a", "1\u{FFFD}DELAY\u{FFFD}3"),

@@ -5,7 +5,7 @@ use rollcall_cluster::{CertificateState, DeviceCertificate};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId,
-    QoS,
+    QoS, WallTime,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,8 +58,8 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
         just_in_time: false,
         not_before_s: 1,
         not_after_s: 2,
-        registered_at: ClusterTime(1),
-        changed_at: ClusterTime(1),
+        registered_at: WallTime::from_unix_ms(1),
+        changed_at: WallTime::from_unix_ms(1),
     };
     let certificate =
         CertificateEvent { outcome: CertificateOutcome::Registered, client_id: "c", id: "i", device: &device };

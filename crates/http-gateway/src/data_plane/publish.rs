@@ -22,13 +22,9 @@ use actix_http::{
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use bytes::Bytes;
-use rollcall_contracts::{Account, HttpPublisher, payload_and_property_bytes};
+use rollcall_contracts::{Account, HttpPublisher, payload_and_property_bytes, wall_clock};
 use rollcall_types::{ClientId, Message, MessageId, TopicNameError, check_topic_name, topic_levels};
-use std::{
-    pin::pin,
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{pin::pin, sync::Arc};
 
 /// Each message counts as at least this many bytes against the limit on in-flight payloads.
 pub const MESSAGE_BYTES_MIN: usize = 1024;
@@ -163,8 +159,7 @@ pub fn check_topic_limits(topic: &str, limits: PublishLimits) -> Result<(), &'st
 
 /// Returns an id with 80 random bits, so that the gateway's workers need no shared counter.
 pub fn new_message_id() -> MessageId {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    MessageId::new(u64::try_from(now.as_millis()).unwrap_or(u64::MAX), rand::random(), rand::random())
+    MessageId::new(wall_clock().unix_ms(), rand::random(), rand::random())
 }
 
 fn record_limit_hit(kind: &'static str) {

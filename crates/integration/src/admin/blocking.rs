@@ -3,9 +3,9 @@
 use super::connection_test;
 use crate::{
     Clock, Integration, compaction_mark, group_spools::GroupSpools, leader::RETRY_DELAY, metrics, placement,
-    sink::render::Renderer, unix_ms,
+    sink::render::Renderer,
 };
-use rollcall_contracts::InboxLog as _;
+use rollcall_contracts::{InboxLog as _, wall_clock};
 use rollcall_inbox::{
     Advance, Deferred, Health, InboxMaintenance, Outcome, PLACEMENT_FORMAT, SinkSpools, Spool, SpoolChange, SpoolId,
 };
@@ -150,7 +150,7 @@ async fn try_skip(node: &Integration, sink: &str, position: &str) -> Result<bool
     let Some(mut advance) = advance else { return Ok(false) };
     let reason = error.map_or_else(|| SKIP_REASON.to_owned(), |error| format!("{SKIP_REASON}: {error}"));
     skip_in_database(node, group, sink, (sequence, &record), &reason).await?;
-    advance.moved.push(Arc::new(DeadLetter { failed_at_ms: unix_ms(), reason, record }.encode()));
+    advance.moved.push(Arc::new(DeadLetter { failed_at_ms: wall_clock().unix_ms(), reason, record }.encode()));
     let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance)));
     match node.replication.inboxes().propose_maintenance(group.group, change).await {
         Ok(Outcome::Done) => {

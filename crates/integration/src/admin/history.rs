@@ -4,14 +4,14 @@ use super::{
     scan::{self, Select},
     time_online::Period,
 };
-use crate::{Clock, Integration, unix_ms};
+use crate::{Clock, Integration};
 use futures_util::future::try_join_all;
-use rollcall_contracts::{InboxLog as _, PresenceQueries as _};
+use rollcall_contracts::{InboxLog as _, PresenceQueries as _, wall_clock, wall_clock_before};
 use rollcall_inbox::{COVERAGE_FORMAT, CoverageChange, CoverageGap, InboxQueryResponse, Query, SpoolId};
 use rollcall_raft::SpoolRead;
 use rollcall_resources::integration::{ConnectionHistory, HistoryQuery, IntegrationError, Page, decode_record};
 use rollcall_types::{ClientId, InboxGroup, Record};
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 /// The maximum number of one client's events from which its time online is computed.
 const EVENTS_MAX: usize = 20_000;
@@ -44,8 +44,9 @@ fn select(
 ) -> Result<Select<Record>, IntegrationError> {
     let (ages, age_ms_max) = (Clock::of(&node.replication).ages(), age_ms_max(node)?);
     Ok(Arc::new(move |encoded| {
-        let record = decode_record(encoded).filter(|record| times.contains(&record.id.unix_ms()) && filter(record))?;
-        (ages.age_ms(encoded)? <= age_ms_max).then(|| (record.id.unix_ms(), record))
+        let record =
+            decode_record(encoded).filter(|record| times.contains(&record.id.time().unix_ms()) && filter(record))?;
+        (ages.age_ms(encoded)? <= age_ms_max).then(|| (record.id.time().unix_ms(), record))
     }))
 }
 
@@ -75,8 +76,8 @@ pub(super) async fn connections(
         Ok((scan::page(node, vec![read], select, cursor, limit).await?, earliest_ms))
     };
     let (events, earliest_ms) = search(times.clone(), query.cursor.as_deref(), query.limit).await?;
-    let start_ms = query.from_ms.max(unix_ms().saturating_sub(age_ms_max(node)?));
-    let covered = earliest_ms.map(|earliest| earliest.max(start_ms)..=unix_ms().min(*times.end()));
+    let start_ms = query.from_ms.max(wall_clock_before(Duration::from_millis(age_ms_max(node)?)).unix_ms());
+    let covered = earliest_ms.map(|earliest| earliest.max(start_ms)..=wall_clock().unix_ms().min(*times.end()));
     let Some(covered) = covered.filter(|covered| covered.start() < covered.end() && query.cursor.is_none()) else {
         return Ok(ConnectionHistory { events, covered_and_online_ms: None });
     };
@@ -100,7 +101,7 @@ async fn gaps(node: &Integration, group: InboxGroup) -> Result<Vec<CoverageGap>,
     }
     match node.replication.inboxes().query(group, Query::Coverage).await {
         Ok((_, InboxQueryResponse::Coverage(mut coverage))) => {
-            coverage.apply(CoverageChange::Heartbeat { at_ms: unix_ms(), is_recording: true });
+            coverage.apply(CoverageChange::Heartbeat { at_ms: wall_clock().unix_ms(), is_recording: true });
             Ok(coverage.gaps.into())
         }
         _ => Err(IntegrationError::Unavailable),

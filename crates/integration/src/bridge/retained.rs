@@ -5,10 +5,9 @@ use crate::{
     backoff::Backoff,
     leader::{GroupLeader, RETRY_DELAY},
     shared::CHECK_INTERVAL,
-    unix_ms,
 };
 use rollcall_connectors::mqtt::{self, Client};
-use rollcall_contracts::{RetainedPosition, RetainedStore as _};
+use rollcall_contracts::{RetainedPosition, RetainedStore as _, wall_clock};
 use rollcall_inbox::SpoolId;
 use rollcall_resources::integration::{CompiledSink, MqttSinkSettings, RecordOutcome, Sink, SinkRecord, VIA_PROPERTY};
 use rollcall_types::{ClientId, Message, MessageId, Record};
@@ -121,7 +120,7 @@ impl Resender<'_> {
             let has_passed =
                 message.properties.user.iter().any(|(name, value)| name == VIA_PROPERTY && **value == *via);
             let record = Record {
-                id: MessageId::new(unix_ms(), rand::random(), rand::random()),
+                id: MessageId::new(wall_clock().unix_ms(), rand::random(), rand::random()),
                 client_id: ClientId::new(CLIENT_ID).ok()?,
                 username: "".into(),
                 address: "".into(),

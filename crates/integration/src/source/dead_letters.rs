@@ -1,9 +1,9 @@
 //! Stores the dead letters of a source, and reads those that an operator has queued for a retry.
 
 use crate::leader::{GroupLeader, RETRY_DELAY};
-use crate::{shared::CHECK_INTERVAL, unix_ms};
+use crate::shared::CHECK_INTERVAL;
 use async_trait::async_trait;
-use rollcall_contracts::{Loss, LossReason, LossSubject};
+use rollcall_contracts::{Loss, LossReason, LossSubject, wall_clock};
 use rollcall_inbox::{Advance, SpoolChange, SpoolId};
 use rollcall_resources::integration::{CompiledSource, ConnectorError, Source, SourceDeadLetter, SourceRecord};
 use rollcall_types::EncodedRecord;
@@ -100,7 +100,7 @@ impl Source for RetryQueue {
             Some(Advance { spool: id, number: spool.number, from: spool.head, to, moved: Vec::new() });
         let mut records = Vec::new();
         for letter in letters {
-            match SourceDeadLetter::retry(letter, unix_ms()) {
+            match SourceDeadLetter::retry(letter, wall_clock().unix_ms()) {
                 Ok(record) => records.push(record),
                 Err(letter) => self.kept.push(letter),
             }

@@ -15,7 +15,7 @@ const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters
 fn view(record: &AuditRecord) -> api::AuditRecord {
     api::AuditRecord {
         number: record.number,
-        at: record.at.0,
+        at: record.at.unix_ms(),
         by: record.by.name.clone(),
         source: record.by.source.clone(),
         node: record.by.node.clone(),

@@ -22,8 +22,8 @@ fn view(id: &str, authority: &Authority) -> api::CertificateAuthority {
         state: if authority.active { api::AuthorityState::Active.into() } else { api::AuthorityState::Inactive.into() },
         not_before: authority.not_before_s,
         not_after: authority.not_after_s,
-        registered_at: authority.registered_at.0,
-        changed_at: authority.changed_at.0,
+        registered_at: authority.registered_at.unix_ms(),
+        changed_at: authority.changed_at.unix_ms(),
         certificate: pem(&authority.der),
     }
 }

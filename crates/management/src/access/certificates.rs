@@ -29,8 +29,8 @@ fn view(id: &str, certificate: &DeviceCertificate) -> api::Certificate {
         source: if certificate.just_in_time { "JITP" } else { "API" }.to_owned(),
         not_before: certificate.not_before_s,
         not_after: certificate.not_after_s,
-        registered_at: certificate.registered_at.0,
-        changed_at: certificate.changed_at.0,
+        registered_at: certificate.registered_at.unix_ms(),
+        changed_at: certificate.changed_at.unix_ms(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The endpoint that gathers everything known about one client.
 
-use super::{queue, unix_ms};
+use super::queue;
 use crate::{
     call::Call,
     clients::path_client_id,
@@ -13,7 +13,7 @@ use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rollcall_api_model::{ClientDetails, OpenConnection, RecentConnection, Traffic};
-use rollcall_contracts::{ConnectionRecord, ConnectionTraffic, ControlError, PacketCounts, RefusalQuery};
+use rollcall_contracts::{ConnectionRecord, ConnectionTraffic, ControlError, PacketCounts, RefusalQuery, wall_clock};
 use rollcall_http_gateway::{data_plane::presence::presence_response, error_response::Problem, response::json};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -80,7 +80,7 @@ pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>
 
     let known = presence.as_ref().and_then(|presence| presence.client.as_ref());
     let records = refusals.refusals.iter().map(|(_, record)| record);
-    let findings = diagnose(known, records, &activity, session.as_ref(), &subscriptions, unix_ms());
+    let findings = diagnose(known, records, &activity, session.as_ref(), &subscriptions, wall_clock().unix_ms());
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
     let connection = open.map(|(node, record)| open_connection(names.node_name(*node), record, activity.traffic));
     let connections = activity.connections.into_iter();

@@ -1,13 +1,14 @@
 //! The endpoint that subscribes to a topic filter and streams its messages. As for an operator's publish, policies do
 //! not apply.
 
-use super::{live_stream::LiveStream, unix_ms};
+use super::live_stream::LiveStream;
 use crate::{
     call::Call,
     messaging::{message::message_response, subscriptions::qos_from_number},
 };
 use actix_http::{Request, Response};
 use rollcall_api_model::MessageLine;
+use rollcall_contracts::wall_clock;
 use rollcall_http_gateway::{
     body::Body,
     data_plane::publish::check_topic_limits,
@@ -43,7 +44,7 @@ pub(crate) async fn stream(call: &Call<'_>, request: &Request) -> Result<Respons
             None => format!("Subscribed to {filter}."),
         },
         duration: None,
-        to_line: |message, _| MessageLine { at: unix_ms(), message: message_response(message) },
+        to_line: |message, _| MessageLine { at: wall_clock().unix_ms(), message: message_response(message) },
     };
     stream.open(call, request, Arc::clone(&call.deps.diagnostics).subscribe(filter.to_owned(), qos)).await
 }

@@ -89,7 +89,8 @@ pub(crate) async fn message(call: &Call<'_>, id: &str) -> Result<Response<Bytes>
 pub(super) async fn find(call: &Call<'_>, id: &str) -> Result<Record, Problem> {
     let id = MessageId::parse(id).ok_or(NO_SUCH_MESSAGE)?;
     let filter = Arc::new(move |record: &Record| record.id == id);
-    let query = HistoryQuery { from_ms: id.unix_ms(), to_ms: id.unix_ms(), filter, cursor: None, limit: 1 };
+    let query =
+        HistoryQuery { from_ms: id.time().unix_ms(), to_ms: id.time().unix_ms(), filter, cursor: None, limit: 1 };
     let mut page = run(call, call.deps.integration.messages(query)).await?;
     match page.items.pop() {
         Some(record) => Ok(record),

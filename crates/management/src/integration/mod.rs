@@ -58,7 +58,7 @@ pub(super) async fn dispatch(
 fn record_response(Record { id, client_id, username, address, message }: Record) -> api::Record {
     api::Record {
         id: id.to_string(),
-        at: id.unix_ms(),
+        at: id.time().unix_ms(),
         client_id: client_id.to_string(),
         username: username.to_string(),
         address: address.to_string(),

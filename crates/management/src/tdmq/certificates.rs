@@ -173,8 +173,8 @@ fn show_device(device: &DeviceCertificate, serials: &Serials) -> Value {
         "Format": "PEM",
         "Status": device.state.name(),
         "CertificateSource": if device.just_in_time { "JITP" } else { "API" },
-        "CreatedTime": device.registered_at.0,
-        "UpdateTime": device.changed_at.0,
+        "CreatedTime": device.registered_at.unix_ms(),
+        "UpdateTime": device.changed_at.unix_ms(),
         "NotBeforeTime": device.not_before_s.saturating_mul(1000),
         "NotAfterTime": device.not_after_s.saturating_mul(1000),
     })
@@ -191,10 +191,10 @@ pub(super) async fn list_devices(context: &Context<'_>, parameters: &Parameters)
     let (filters, paging) =
         (parameters.filters(&["ClientId", "CaSn", "DeviceCertificateSn", "Status"])?, parameters.paging()?);
     let order: fn(&DeviceCertificate) -> u64 = match parameters.optional_text("OrderBy")?.as_deref() {
-        None | Some("CREATE_TIME_DESC") => |one| !one.registered_at.0,
-        Some("CREATE_TIME_ASC") => |one| one.registered_at.0,
-        Some("UPDATE_TIME_DESC") => |one| !one.changed_at.0,
-        Some("UPDATE_TIME_ASC") => |one| one.changed_at.0,
+        None | Some("CREATE_TIME_DESC") => |one| !one.registered_at.unix_ms(),
+        Some("CREATE_TIME_ASC") => |one| one.registered_at.unix_ms(),
+        Some("UPDATE_TIME_DESC") => |one| !one.changed_at.unix_ms(),
+        Some("UPDATE_TIME_ASC") => |one| one.changed_at.unix_ms(),
         Some(_) => {
             return Err(ApiError::invalid("OrderBy must be CREATE_TIME or UPDATE_TIME, followed by _ASC or _DESC"));
         }

@@ -90,7 +90,7 @@ pub(super) async fn by_topic(context: &Context<'_>, parameters: &Parameters) -> 
             "MessageId": record.id.to_string(),
             "ClientId": record.client_id.as_str(),
             "Qos": (record.message.qos as u8).to_string(),
-            "StoreTimestamp": record.id.unix_ms(),
+            "StoreTimestamp": record.id.time().unix_ms(),
             "OriginTopic": record.message.topic,
         })
     };
@@ -110,7 +110,7 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
         true => json!({
             "MsgId": record.id.to_string(),
             "ProducerAddr": &*record.address,
-            "ProduceTime": utc_time(record.id.unix_ms()),
+            "ProduceTime": utc_time(record.id.time().unix_ms()),
             "SubTopic": record.message.topic.strip_prefix(&root).map(|rest| rest.strip_prefix('/').unwrap_or(rest)),
             "Qos": (record.message.qos as u8).to_string(),
         }),

@@ -15,7 +15,6 @@ use crate::{
     archive::{MonitoringArchive, Stream, Writer},
     counters::Counters,
     peers::Peers,
-    wall_clock::unix_ms,
 };
 use async_trait::async_trait;
 use board::{AlarmBoard, Announcer};
@@ -26,7 +25,9 @@ use history::AlarmRecorder;
 use losses::LossWatch;
 use parking_lot::Mutex;
 use rollcall_config::Config;
-use rollcall_contracts::{ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, LeaseGate as _};
+use rollcall_contracts::{
+    ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, LeaseGate as _, wall_clock,
+};
 use rollcall_integration::{Integration, IntegrationAlarms};
 use rollcall_proto::Kind;
 use rollcall_serving::Member;
@@ -120,11 +121,11 @@ impl AlarmMonitor {
                 is_leader: self.member.replication.groups().cluster().handle().is_leader(),
             };
             let mut board = self.board.lock();
-            board.update(alarms, Instant::now(), unix_ms());
+            board.update(alarms, Instant::now(), wall_clock().unix_ms());
             for event in board.take_events(announcer, Instant::now()) {
                 self.member.broker.session_events.publish_alarm_event(&event);
             }
-            for record in recorder.update(board.raised(), announcer.is_leader, unix_ms()) {
+            for record in recorder.update(board.raised(), announcer.is_leader, wall_clock().unix_ms()) {
                 self.store(&record);
             }
             for kind in AlarmKind::ALL {
@@ -145,7 +146,9 @@ impl AlarmMonitor {
     async fn watch_files(&self) {
         loop {
             let (files, before) = (Arc::clone(&self.files), self.sampled.lock().files.clone());
-            if let Ok(alarms) = tokio::task::spawn_blocking(move || files.check(&before, unix_ms() / 1000)).await {
+            if let Ok(alarms) =
+                tokio::task::spawn_blocking(move || files.check(&before, wall_clock().unix_ms() / 1000)).await
+            {
                 self.sampled.lock().files = alarms;
             }
             sleep(SLOW_CHECK_INTERVAL).await;
@@ -202,7 +205,7 @@ impl AlarmMonitor {
     fn active(&self) -> Vec<ActiveAlarm> {
         let alarms = self.detect();
         let mut board = self.board.lock();
-        board.update(alarms, Instant::now(), unix_ms());
+        board.update(alarms, Instant::now(), wall_clock().unix_ms());
         board.active()
     }
 
@@ -214,7 +217,7 @@ impl AlarmMonitor {
 
     fn store(&self, record: &AlarmRecord) {
         if let Ok(body) = serde_json::to_vec(record) {
-            self.archive.append(Stream::ALARMS, unix_ms(), body);
+            self.archive.append(Stream::ALARMS, wall_clock().unix_ms(), body);
         }
     }
 

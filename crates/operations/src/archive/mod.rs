@@ -7,11 +7,12 @@ mod entries;
 
 pub(crate) use entries::{Entry, Stream, Writer};
 
-use crate::{peers::Peers, wall_clock::unix_ms};
+use crate::peers::Peers;
 use bytes::Bytes;
 use entries::{Batch, Entries, Versions};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
+use rollcall_contracts::wall_clock;
 use rollcall_proto::Kind;
 use rollcall_raft::{Replication, payload};
 use rollcall_storage::{DataDirectory, MonitoringFile, next_tick};
@@ -97,7 +98,7 @@ impl MonitoringArchive {
     /// Returns a page of the entries that the peer lacks.
     pub fn handle_peer_request(&self, request: &[u8]) -> Result<Bytes, String> {
         let known: Versions = payload::decode(request).map_err(|error| error.to_string())?;
-        let entries = self.entries.read().after(&known, PAGE_BYTES_MAX, unix_ms());
+        let entries = self.entries.read().after(&known, PAGE_BYTES_MAX, wall_clock().unix_ms());
         payload::encode(&Batch { writer: self.writer, entries }).map(Bytes::from).map_err(|error| error.to_string())
     }
 
@@ -129,16 +130,17 @@ impl MonitoringArchive {
                     break;
                 }
             }
-            sleep(Duration::from_millis(PULL_INTERVAL_MS - unix_ms() % PULL_INTERVAL_MS + PULL_DELAY_MS)).await;
+            sleep(Duration::from_millis(PULL_INTERVAL_MS - wall_clock().unix_ms() % PULL_INTERVAL_MS + PULL_DELAY_MS))
+                .await;
         }
     }
 
     async fn expire_periodically(&self) {
-        let mut now_ms = unix_ms();
+        let mut now_ms = wall_clock().unix_ms();
         loop {
             next_tick(EXPIRY_INTERVAL).await;
             // A clock that jumps ahead must not erase the history.
-            now_ms = unix_ms().min(now_ms + 2 * EXPIRY_INTERVAL.as_secs() * 1000);
+            now_ms = wall_clock().unix_ms().min(now_ms + 2 * EXPIRY_INTERVAL.as_secs() * 1000);
             self.entries.write().expire(now_ms);
         }
     }

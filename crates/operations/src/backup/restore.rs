@@ -32,7 +32,7 @@ use rollcall_raft::{
     Replication, RestoreClocks, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part,
     decode_source_state, partition_parts,
 };
-use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId, WallTime};
+use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -97,11 +97,11 @@ impl RestoreJob {
         let mut restored = RestoreSummary {
             backup: head.id.to_string(),
             cluster: head.cluster_name.clone(),
-            warnings: integrations::status_warnings(&steps, began_at.0),
+            warnings: integrations::status_warnings(&steps, began_at.unix_ms()),
             ..RestoreSummary::default()
         };
-        restored.warnings.extend(warnings::about_alerts(&steps, head.taken_at.0));
-        let clocks = RestoreClocks { cluster_offset_ms, now: WallTime::from_unix_ms(began_at.0) };
+        restored.warnings.extend(warnings::about_alerts(&steps, head.taken_at.unix_ms()));
+        let clocks = RestoreClocks { cluster_offset_ms, now: began_at };
         let adopts_inboxes = head.has_sessions && self.wait_for_format(DURATIONS_FORMAT).await.is_ok();
         let mut expired = warnings::Expired::default();
         let sinks = integrations::sinks_to_resync(&steps);
@@ -129,7 +129,7 @@ impl RestoreJob {
                 }
             }
         }
-        restored.warnings.extend(expired.warning(began_at.0.saturating_sub(head.taken_at.0)));
+        restored.warnings.extend(expired.warning(began_at.unix_ms().saturating_sub(head.taken_at.unix_ms())));
         self.request_resyncs(&sinks, head.partitions).await?;
         self.complete(&begun).await?;
         Ok(restored)

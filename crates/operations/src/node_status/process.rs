@@ -1,6 +1,6 @@
 //! Measures this process, and renders the standard `process_*` metrics of Prometheus.
 
-use crate::wall_clock::unix_ms;
+use rollcall_contracts::wall_clock;
 use rustix::{
     process::{Resource, getrlimit},
     time::{ClockId, clock_gettime},
@@ -15,7 +15,7 @@ const OPEN_FILES_PATH: &str = "/proc/self/fd";
 /// Before Linux 6.2, open files must be listed to be counted. Beyond this number that is too slow for a scrape.
 const LISTED_FILES_MAX: usize = 10_000;
 
-static STARTED: LazyLock<(Instant, u64)> = LazyLock::new(|| (Instant::now(), unix_ms()));
+static STARTED: LazyLock<(Instant, u64)> = LazyLock::new(|| (Instant::now(), wall_clock().unix_ms()));
 
 /// Records the start time. Only the first call has an effect.
 pub fn mark_start() {

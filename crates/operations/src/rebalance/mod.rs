@@ -5,14 +5,13 @@ mod coordinator;
 mod participant;
 mod plan;
 
-use crate::wall_clock::unix_ms;
 use async_trait::async_trait;
 use bytes::Bytes;
 use coordinator::Coordinator;
 use parking_lot::Mutex;
 use participant::{Participant, is_running};
 use rollcall_contracts::{
-    RebalanceError, RebalanceOptions, RebalanceProgress, RebalanceState, RebalanceStatus, Rebalancer,
+    RebalanceError, RebalanceOptions, RebalanceProgress, RebalanceState, RebalanceStatus, Rebalancer, wall_clock,
 };
 use rollcall_quota::FileBudget;
 use rollcall_serving::Member;
@@ -65,7 +64,9 @@ impl Rebalancer for ConnectionRebalancer {
             return Err(RebalanceError::Unavailable);
         }
         let progress = RebalanceProgress {
-            started_at: earlier.map(|progress| progress.started_at.saturating_add(1)).fold(unix_ms(), u64::max),
+            started_at: earlier
+                .map(|progress| progress.started_at.saturating_add(1))
+                .fold(wall_clock().unix_ms(), u64::max),
             coordinator: self.local.name.clone(),
             options,
             state: RebalanceState::Running,

@@ -4,9 +4,9 @@ use super::{
     RECENT_MS,
     series::{self, FLEETS, Point, Points, Resolution},
 };
-use crate::{archive::MonitoringArchive, wall_clock::unix_ms};
+use crate::archive::MonitoringArchive;
 use rollcall_cluster::Resources;
-use rollcall_contracts::{FleetHistory, FleetSample, Fleets as _};
+use rollcall_contracts::{FleetHistory, FleetSample, Fleets as _, wall_clock};
 use rollcall_raft::Replication;
 use rollcall_resources::FleetKind;
 use tokio::time::sleep;
@@ -17,10 +17,10 @@ const BACKFILL_MS: u64 = 45 * 60_000;
 /// Adds points to the archive until the future is dropped. Counts that are unavailable leave a gap.
 pub(super) async fn sample(replication: &Replication, archive: &MonitoringArchive) {
     let [finest, coarser @ ..] = FLEETS;
-    let mut earlier_ms = unix_ms();
+    let mut earlier_ms = wall_clock().unix_ms();
     loop {
-        sleep(finest.until_next(unix_ms())).await;
-        let at_ms = finest.nearest(unix_ms());
+        sleep(finest.until_next(wall_clock().unix_ms())).await;
+        let at_ms = finest.nearest(wall_clock().unix_ms());
         if replication.groups().cluster().handle().is_leader() && replication.fleets().has_fleets() {
             let point = read_counts(replication).await;
             if !point.is_empty() {

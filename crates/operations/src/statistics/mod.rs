@@ -6,14 +6,14 @@ mod reading;
 mod report;
 mod series;
 
-use crate::{archive::MonitoringArchive, counters::Counters, peers::Peers, wall_clock::unix_ms};
+use crate::{archive::MonitoringArchive, counters::Counters, peers::Peers};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use reading::Reading;
 use report::{Report, ReportRequest};
-use rollcall_contracts::{ClusterStatistics, FleetHistory, Load, Statistics, StatisticsQuery};
+use rollcall_contracts::{ClusterStatistics, FleetHistory, Load, Statistics, StatisticsQuery, wall_clock};
 use rollcall_proto::Kind;
 use rollcall_raft::Replication;
 use series::{LOAD, Point, Resolution};
@@ -49,10 +49,10 @@ impl LoadSampler {
 
     /// A point has the gauges at its time, so that a sum counts no client twice, and the mean rates of its interval.
     async fn sample_load(&self) {
-        let mut previous = [(unix_ms(), Instant::now(), self.read()); LOAD.len()];
+        let mut previous = [(wall_clock().unix_ms(), Instant::now(), self.read()); LOAD.len()];
         loop {
-            sleep(LOAD[0].until_next(unix_ms())).await;
-            let (at_ms, now, reading) = (LOAD[0].nearest(unix_ms()), Instant::now(), self.read());
+            sleep(LOAD[0].until_next(wall_clock().unix_ms())).await;
+            let (at_ms, now, reading) = (LOAD[0].nearest(wall_clock().unix_ms()), Instant::now(), self.read());
             // The finest resolution comes last, and so sets the current rates.
             for (resolution, previous) in LOAD.into_iter().zip(&mut previous).rev() {
                 let (earlier_ms, earlier_at, earlier) = *previous;
@@ -81,7 +81,7 @@ impl LoadSampler {
         let request: ReportRequest = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
         let mut report = Report { current: self.current(), ..Report::default() };
         if let Some(since_ms) = request.since_ms.filter(|_| !request.has_archive) {
-            let now_ms = unix_ms();
+            let now_ms = wall_clock().unix_ms();
             let own =
                 LOAD[0].read(&self.archive, Some(self.node_name.as_str()), now_ms.saturating_sub(HOUR_MS), now_ms);
             report.latest_ms = own.keys().next_back().copied();
@@ -109,7 +109,7 @@ impl LoadSampler {
 impl Statistics for LoadSampler {
     async fn collect(&self, query: &StatisticsQuery) -> ClusterStatistics {
         let (_, reports) = tokio::join!(self.archive.refresh(), self.reports(query));
-        let (resolution, now_ms) = (Resolution::covering(LOAD, query.range_s), unix_ms());
+        let (resolution, now_ms) = (Resolution::covering(LOAD, query.range_s), wall_clock().unix_ms());
         let since_ms = query.since_ms.max(now_ms.saturating_sub(query.range_s.saturating_mul(1000)));
         let mut points = resolution.read(&self.archive, query.node.as_deref(), since_ms, now_ms);
         let mut recent = LOAD[0].read(&self.archive, query.node.as_deref(), now_ms.saturating_sub(RECENT_MS), now_ms);
@@ -133,6 +133,6 @@ impl Statistics for LoadSampler {
 
     async fn fleet_history(&self, fleet: &str, range_s: u64) -> FleetHistory {
         self.archive.refresh().await;
-        fleets::history(&self.peers.0, &self.archive, fleet, range_s, unix_ms())
+        fleets::history(&self.peers.0, &self.archive, fleet, range_s, wall_clock().unix_ms())
     }
 }

@@ -9,7 +9,7 @@ use rollcall_inbox::{
     InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
     RestoredSession, SessionView, SourceState, SpoolId, mark_suspended,
 };
-use rollcall_types::{ClientId, ClusterTime, Message};
+use rollcall_types::{ClientId, Message, WallTime};
 use serde::Serialize;
 use std::{collections::VecDeque, sync::Arc};
 
@@ -31,7 +31,7 @@ struct QueuedMessage {
 /// The sessions and messages of one inbox group that remain to be written to the backup. Holds no message payloads.
 pub(crate) struct SessionParts {
     /// The wall-clock time from which the remaining expiry intervals are measured.
-    taken_at: ClusterTime,
+    taken_at: WallTime,
     next_part_number: u64,
     sessions: VecDeque<RestoredSession>,
     /// The messages still to be written, sorted in a way that preserves the message order of every inbox.
@@ -42,7 +42,7 @@ pub(crate) struct SessionParts {
 
 impl SessionParts {
     /// Collects the sessions and queued messages of `state`. `at` is the wall-clock time of its last log entry.
-    pub(crate) fn from_state(state: &InboxState, taken_at: ClusterTime) -> Self {
+    pub(crate) fn from_state(state: &InboxState, taken_at: WallTime) -> Self {
         let mut parts = SessionParts {
             taken_at,
             next_part_number: 0,
@@ -195,11 +195,11 @@ pub(crate) enum MessageLookup {
 
 /// Decodes a sessions part of a backup and drops the sessions and messages that have expired by the wall-clock time
 /// `now`. Also returns the numbers of those sessions and messages.
-pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<(Restore, [usize; 2]), String> {
-    let (at, mut part): (ClusterTime, Restore) =
+pub fn decode_sessions_part(bytes: &[u8], now: WallTime) -> Result<(Restore, [usize; 2]), String> {
+    let (at, mut part): (WallTime, Restore) =
         payload::decode_up_to(NEWEST_INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
     // Two clusters share no other clock.
-    let passed_ms = now.0.saturating_sub(at.0);
+    let passed_ms = now.unix_ms().saturating_sub(at.unix_ms());
     for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_EXPIRES_S) {
         session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);
     }
@@ -216,7 +216,7 @@ pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<(Restore, 
 /// Returns the name and the state of the source that a sessions part ends with, if any.
 pub fn decode_source_state(bytes: &[u8]) -> Result<Option<(Arc<str>, SourceState)>, String> {
     let (_, body) = payload::split_version(bytes, NEWEST_INBOX_FORMAT_VERSION).map_err(|error| error.to_string())?;
-    let decoded = payload::decode_body_with_tail::<(ClusterTime, Restore), (Arc<str>, SourceState)>(body);
+    let decoded = payload::decode_body_with_tail::<(WallTime, Restore), (Arc<str>, SourceState)>(body);
     decoded.map(|(_, source)| source).map_err(|error| error.to_string())
 }
 
@@ -236,7 +236,7 @@ mod tests {
     use rollcall_types::{ClientId, Epoch, LogIndex, MessageProperties, NodeId, QoS, QueuePolicy};
     use std::num::NonZeroU32;
 
-    const AT: ClusterTime = ClusterTime(1_000_000);
+    const AT: WallTime = WallTime::from_unix_ms(1_000_000);
 
     fn session(id: &str, expiry_s: u32) -> RestoredSession {
         let subscription = Subscription {
@@ -279,7 +279,7 @@ mod tests {
         let mut state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
         let restore = InboxMaintenance::Restore(Box::new(held.clone()));
         let steps = [InboxMaintenance::SetPolicy(QueuePolicy::DropNewest), restore].map(Step::Maintenance).into();
-        state.apply(LogIndex(1), &Command { now: ClusterTime(50), steps });
+        state.apply(LogIndex(1), &Command { now: rollcall_types::ClusterTime(50), steps });
         let mut parts = SessionParts::from_state(&state, AT);
         let message_at =
             |place: LogPosition| MessageLookup::Loaded(Arc::clone(&held.messages[place.ordinal as usize].0));
@@ -315,7 +315,7 @@ mod tests {
         let mut state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
         let store = InboxMaintenance::Spool(Box::new(SpoolChange::SourceState("in".into(), source.clone())));
         let steps = [InboxMaintenance::SetPolicy(QueuePolicy::DropNewest), store].map(Step::Maintenance).into();
-        state.apply(LogIndex(1), &Command { now: ClusterTime(50), steps });
+        state.apply(LogIndex(1), &Command { now: rollcall_types::ClusterTime(50), steps });
         let mut parts = SessionParts::from_state(&state, AT);
         assert!(!parts.is_done());
         let written = parts.next_part(|_| MessageLookup::NotLoaded).unwrap();
@@ -327,7 +327,9 @@ mod tests {
 
     #[test]
     fn the_time_until_the_restore_counts_against_expiries() {
-        let part = decode_sessions_part(&backed_up(&two_sessions())[0], ClusterTime(AT.0 + 10_000)).unwrap().0;
+        let part = decode_sessions_part(&backed_up(&two_sessions())[0], WallTime::from_unix_ms(AT.unix_ms() + 10_000))
+            .unwrap()
+            .0;
         assert_eq!(part.sessions, [RestoredSession { expires_in_ms: 50_000, ..session("a", 60) }]);
         assert_eq!(part.messages, [queued(2, Some(20), &["a", "b"]), queued(3, None, &["a"])]);
     }

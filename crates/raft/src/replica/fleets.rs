@@ -46,7 +46,7 @@ impl Directory for PartitionDirectory<'_> {
     }
 
     fn unix_ms(&self, time: ClusterTime) -> u64 {
-        self.presence.real_time().to_wall_clock(time).0
+        self.presence.real_time().to_wall_clock(time).unix_ms()
     }
 
     fn connection(&self, client_id: &ClientId) -> Option<Connection<'_>> {

@@ -21,7 +21,7 @@ use openraft::entry::RaftEntry as _;
 use parking_lot::{Mutex, RwLock};
 use rollcall_contracts::mutants::Mutant;
 use rollcall_storage::{Entry, EntryPayload, LogId, StoredMembership};
-use rollcall_types::{ClusterTime, LogIndex, RealTime};
+use rollcall_types::{ClusterTime, LogIndex, RealTime, WallTime};
 use std::{
     io,
     sync::{
@@ -159,15 +159,15 @@ impl<S: ReplicatedState> Replica<S> {
     }
 
     /// Returns this replica's estimate of the current wall-clock time.
-    pub fn real_now(&self) -> ClusterTime {
-        ClusterTime(self.now().0.saturating_add_signed(self.real_time_ahead_ms.load(Ordering::Relaxed)))
+    pub fn real_now(&self) -> WallTime {
+        WallTime::from_unix_ms(self.now().0.saturating_add_signed(self.real_time_ahead_ms.load(Ordering::Relaxed)))
     }
 
     /// Returns the offset of this machine's wall clock from cluster time, in milliseconds, if it differs too much from
     /// the offset in the log. The leader then proposes the new offset.
     pub fn new_real_time_offset(&self) -> Option<i64> {
         let (clock, now) = (wall_clock(), self.now());
-        let off_ms = clock.0.abs_diff(self.real_now().0);
+        let off_ms = clock.0.abs_diff(self.real_now().unix_ms());
         (off_ms > REAL_TIME_DRIFT_MS_MAX).then(|| clock.0.wrapping_sub(now.0).cast_signed())
     }
 

@@ -127,7 +127,7 @@ impl Partition {
             changed.extend(command.changes.iter().map(|(client_id, _)| client_id.clone()));
             self.presence.start_observing();
         }
-        let applied = self.identities.apply(now.0, command);
+        let applied = self.identities.apply(now.unix_ms(), command);
         applied.revoked.iter().for_each(|client_id| self.presence.kick(client_id));
         self.update_fleets(&changed);
         applied.outcomes

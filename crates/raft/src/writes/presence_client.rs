@@ -404,7 +404,7 @@ impl PresenceStore for PresenceClient {
             let applied = hosted.replica().read();
             let presence = &applied.state.presence;
             let record = presence.record(client_id.as_str()).filter(|record| record.epoch() == epoch);
-            record.map(|record| presence.real_time().to_wall_clock(record.connected_at()))
+            record.map(|record| presence.real_time().for_display(record.connected_at()))
         });
         Some(LocalClaimInfo { partition, connected_at })
     }

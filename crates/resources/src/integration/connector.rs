@@ -100,7 +100,7 @@ impl SinkRecord {
             ("mqtt-topic", message.topic.as_str().into()),
             ("mqtt-qos", ["0", "1", "2"][message.qos as usize].into()),
             ("mqtt-retain", if message.retain { "true" } else { "false" }.into()),
-            ("mqtt-time", id.unix_ms().to_string().into()),
+            ("mqtt-time", id.time().unix_ms().to_string().into()),
             ("rollcall-stream", (&*self.stream).into()),
             ("rollcall-sequence", self.sequence.to_string().into()),
         ];

@@ -86,7 +86,7 @@ pub fn decode_record(encoded: &EncodedRecord) -> Option<Record> {
 /// but report another reason.
 #[must_use]
 pub fn encode_undeliverable(record: &Record, reason: String) -> EncodedRecord {
-    DeadLetter { failed_at_ms: record.id.unix_ms(), reason, record: encode_record(record) }.encode()
+    DeadLetter { failed_at_ms: record.id.time().unix_ms(), reason, record: encode_record(record) }.encode()
 }
 
 /// Returns the record to send, or the reason why it becomes a dead letter.

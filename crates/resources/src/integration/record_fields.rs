@@ -90,7 +90,7 @@ impl Fields for RecordFields<'_> {
             // Never a user property, which the publisher could forge.
             ("username" | "peerhost", []) => Value::Null,
             ("retain", []) => Value::Bool(message.retain),
-            ("timestamp", []) => Value::Integer(id.unix_ms().into()),
+            ("timestamp", []) => Value::Integer(id.time().unix_ms().into()),
             (USER_PROPERTIES, []) => Value::Composite,
             (USER_PROPERTIES, name) => {
                 self.message.user_property(name).map_or(Value::Null, |text| Value::Text(text.into()))

@@ -84,7 +84,7 @@ pub fn sample_event(record: &Record) -> Option<String> {
 }
 
 fn sample_value(event: &str, field: &str, record: &Record) -> Value {
-    let now_ms = record.id.unix_ms();
+    let now_ms = record.id.time().unix_ms();
     match field {
         "event" => json!(event),
         "node" => json!(SAMPLE_NODE),

@@ -126,7 +126,7 @@ fn each_element_of_foreach_is_a_record_with_its_own_id() {
         RuleOutput::Values(vec![json!(1), json!(2)])
     );
     let ids = [0, 1, 2].map(|index| message.id.of_record(index));
-    assert!(ids[0] == message.id && ids[0] != ids[1] && ids[1] != ids[2] && ids[2].unix_ms() == message.id.unix_ms());
+    assert!(ids[0] == message.id && ids[0] != ids[1] && ids[1] != ids[2] && ids[2].time() == message.id.time());
 }
 
 #[test]

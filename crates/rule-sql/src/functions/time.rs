@@ -84,7 +84,7 @@ fn zone(call: &Call<'_>, index: usize) -> Evaluated<TimeZone> {
 }
 
 fn now(call: &Call<'_>) -> Evaluated<Timestamp> {
-    instant(call.context.input.record.id.unix_ms().into(), MILLISECOND)
+    instant(call.context.input.record.id.time().unix_ms().into(), MILLISECOND)
 }
 
 fn instant(count: i128, unit: i128) -> Evaluated<Timestamp> {

@@ -110,7 +110,7 @@ impl<'a> Input<'a> {
             "topic" => self.topic().into(),
             "qos" => Value::Integer(message.qos as i128),
             "retain" => message.retain.into(),
-            "timestamp" => Value::Integer(id.unix_ms().into()),
+            "timestamp" => Value::Integer(id.time().unix_ms().into()),
             "payload" => self.payload().clone(),
             _ => Value::Undefined,
         }

@@ -137,7 +137,7 @@ impl Repair {
         let due_at = self.inspect(|state| state.real_time().to_wall_clock(entry.at))?;
         // A message of the next connection must stay, however soon it followed the will.
         let skew_ms = if self.inspect(|state| is_of_last_connection(state, entry))? { CLOCK_SKEW_MS } else { 0 };
-        Some(is_own && origin.at_ms <= due_at.plus_ms(skew_ms).0 && message.payload != will.payload)
+        Some(is_own && origin.at_ms <= due_at.unix_ms() + skew_ms && message.payload != will.payload)
     }
 
     async fn store_if_missing(&self, entry: &FeedEntry, generation: u64) -> Option<()> {

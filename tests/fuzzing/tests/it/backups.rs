@@ -3,12 +3,12 @@
 
 use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader, BackupWriter};
 use rollcall_test_fuzzing::{Effort, Plan, Target, run, search, shape};
-use rollcall_types::{BackupId, ClusterTime, GroupId, LogIndex};
+use rollcall_types::{BackupId, GroupId, LogIndex, WallTime};
 
 fn written() -> Vec<u8> {
     let head = BackupHeader {
         id: BackupId([7; 16]),
-        taken_at: ClusterTime(1_000),
+        taken_at: WallTime::from_unix_ms(1_000),
         partitions: 1,
         cluster_id: "c".to_owned(),
         cluster_name: "lab".to_owned(),

@@ -8,13 +8,13 @@ use crate::{
     connection::{Connection, expiry::CredentialExpiries},
     diagnostics::denials::Denial,
     permissions::Permissions,
-    record_fields::unix_ms,
     resources::Resources,
     wills::Wills,
 };
 use rollcall_cluster::CredentialRules;
 use rollcall_contracts::{
     Account, AccountOrigin, DATABASE_AUTHENTICATOR, PresentedCredentials, RefusedAction, ReloadedLogin, SavedLogin,
+    wall_clock,
 };
 use rollcall_inbox::InboxMaintenance;
 use rollcall_session::CloseReason;
@@ -96,7 +96,7 @@ impl ClientRefresher {
         let original = &client.identity.account;
         let current = original.refreshed().unwrap_or_else(|| original.clone());
         // Expired credentials would be rejected, although the device may already have new ones.
-        let is_expired = current.expires_at_ms.is_some_and(|at| at <= unix_ms());
+        let is_expired = current.expires_at_ms.is_some_and(|at| at <= wall_clock().unix_ms());
         let Some(login) = saved_login(client).filter(|_| !is_expired) else {
             // The backend has revoked nothing, so the session keeps its will and its subscriptions.
             return Ok(Refreshed::Deferred);

@@ -50,7 +50,7 @@ fn a_certificate_is_valid_while_it_and_its_authority_are_active() {
     assert_eq!(cluster.always(3, authority), ClusterOutcome::Unchanged);
     assert_eq!(cluster.always(4, register(CertificateState::Active)), ClusterOutcome::Done);
     assert!(counts(&cluster));
-    assert_eq!(cluster.state.access().certificates()["c1"].registered_at, cluster.state.time());
+    assert_eq!(cluster.state.access().certificates()["c1"].registered_at.unix_ms(), cluster.state.time().0);
     // At a first connect on another node meanwhile it is left as it is.
     let again = ClusterChange::RegisterCertificate {
         id: c1(),

@@ -306,7 +306,7 @@ fn audit_records_have_actor_and_time_but_no_secrets() {
         assert_eq!(outcome, ClusterOutcome::Done, "{action}");
         number += 1;
         let record = cluster.state.access().audit().back().unwrap();
-        assert_eq!((record.number, record.at, &record.by), (number, ClusterTime(cluster.at), &by("root")));
+        assert_eq!((record.number, record.at, &record.by), (number, WallTime::from_unix_ms(cluster.at), &by("root")));
         assert_eq!((record.action.as_str(), record.object.as_str(), record.detail.as_str()), (action, object, detail));
     }
 }

@@ -58,7 +58,7 @@ fn create(path: &Path) -> io::Result<File> {
 fn file_name(backup: &VerifiedBackup) -> String {
     let cluster: String =
         backup.header.cluster_id.chars().filter(char::is_ascii_hexdigit).take(CLUSTER_DIGITS).collect();
-    format!("rollcall-{}-{cluster}.backup", utc(backup.header.taken_at.0).replace(['-', ':'], ""))
+    format!("rollcall-{}-{cluster}.backup", utc(backup.header.taken_at.unix_ms()).replace(['-', ':'], ""))
 }
 
 /// Returns `None` for a file that this command has not named.

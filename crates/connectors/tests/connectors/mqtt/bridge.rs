@@ -138,7 +138,7 @@ async fn only_a_message_that_returns_through_the_brokers_own_bridge_is_stopped_o
         let (mut sink, mut found) = (sink(broker.port, json!({})), None);
         for round in 0..20 {
             let mut copy = record(round, "t/a", "k", "same");
-            (copy.record.id, copy.record.address) = (received_ago(0), address.into());
+            (copy.received_at, copy.record.address) = (received_ago(0), address.into());
             if round >= first_bridged {
                 message(&mut copy).properties.user.push((VIA_PROPERTY.into(), VIA_MQTT_3_BRIDGE.into()));
             }
@@ -156,7 +156,7 @@ async fn a_loop_is_paused_although_rules_change_its_payload() {
     let (mut sink, mut paused) = (sink(broker.port, json!({})), None);
     for round in 0..100 {
         let mut copy = record(round, "t/a", "k", "");
-        (copy.record.id, copy.record.address) = (received_ago(0), "127.0.0.1".into());
+        (copy.received_at, copy.record.address) = (received_ago(0), "127.0.0.1".into());
         message(&mut copy).payload = (round + 1).to_string().into_bytes();
         message(&mut copy).properties.user.push((VIA_PROPERTY.into(), VIA_MQTT_3_BRIDGE.into()));
         BridgedPayload::new(round.to_string().as_bytes()).write(message(&mut copy));

@@ -40,7 +40,7 @@ pub(super) async fn other_records_with_the_same_numbers_are_new(target: &Target)
     let mut batch = numbers(0..3);
     target.write("shared", &batch).await;
     // The cluster has started from a copy of its disks, which had only the first record.
-    let later = MessageId::new(batch[2].record.id.unix_ms() + 1, 1, 1);
+    let later = MessageId::new(batch[2].record.id.time().unix_ms() + 1, 1, 1);
     batch[1..].iter_mut().for_each(|one| one.record.id = later);
     for end in [2, 3, 3] {
         target.write("shared", &batch[..end]).await;
@@ -93,7 +93,7 @@ pub(super) async fn waiting_records_do_not_enlarge_the_position(target: &Target)
     assert_rejected(&send(&mut *sink, &all[..3_000]).await, &[(3, "check")]);
     assert_eq!(target.sql("SELECT count(*), count(DISTINCT n) FROM overtaken"), "3999|3999");
     // Reused sequence numbers make the later pages obsolete.
-    let later = MessageId::new(all[5_999].record.id.unix_ms() + 1, 1, 1);
+    let later = MessageId::new(all[5_999].record.id.time().unix_ms() + 1, 1, 1);
     all[3_000..].iter_mut().for_each(|one| one.record.id = later);
     sink.set_removed_before(&stream, 3_000);
     for end in [3_001, 6_000, 6_000] {

@@ -1,0 +1,54 @@
+//! Keeps wall clocks out of durations. `WallTime` has no arithmetic; this check covers the ways around that type.
+
+use crate::{Breaches, sources::SourceFile};
+
+const WAYS_AROUND: [&str; 8] = [
+    "SystemTime::now",
+    "UNIX_EPOCH.elapsed",
+    "unix_ms().saturating_",
+    "unix_ms().checked_",
+    "unix_ms().abs_diff",
+    "unix_ms() - ",
+    "unix_ms() + ",
+    "- wall_clock()",
+];
+
+/// Paths under `crates/`.
+const ALLOWED: &[&str] = &[
+    // They read the clock for everything else.
+    "contracts/src/clock.rs",
+    "raft/src/clock.rs",
+    // Absolute times from outside: tokens, certificates, signatures and `Retry-After`.
+    "admission/src/credentials/secret_proof.rs",
+    "authenticators/",
+    "broker/src/connection/expiry.rs",
+    "connectors/src/http/client.rs",
+    "http-gateway/src/data_plane/call/access.rs",
+    "http-gateway/src/request/client_certificate.rs",
+    "management/src/tdmq/mod.rs",
+    // The age of a backup: two clusters share no other clock.
+    "operations/src/backup/restore.rs",
+    "raft/src/backup/session_parts.rs",
+    // They vary, align or order timestamps, and end nothing.
+    "integration/src/status_table/expected.rs",
+    "operations/src/archive/mod.rs",
+    "serving/src/events/retained_wills.rs",
+    // Not part of a node.
+    "bench/",
+    "commands/",
+    "xtask/",
+];
+
+#[must_use]
+pub fn breaches(files: &[SourceFile]) -> Breaches {
+    let is_checked = |path: &str| path.contains("/src/") && !ALLOWED.iter().any(|allowed| path.starts_with(allowed));
+    let checked = files.iter().filter(|file| file.path.strip_prefix("crates/").is_some_and(is_checked));
+    let breach = |file: &SourceFile| {
+        let found = WAYS_AROUND.iter().find(|text| file.text.contains(**text))?;
+        Some(format!(
+            "{} has `{found}`: use `wall_clock()` for a timestamp, and `ClusterTime` for a duration",
+            file.path
+        ))
+    };
+    checked.filter_map(breach).collect()
+}
