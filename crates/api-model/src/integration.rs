@@ -30,6 +30,18 @@ pub struct SinkStatus {
     #[serde(default)]
     #[schema(required = true)]
     pub loading: bool,
+    /// The delivered records of which a value has reached no column in PostgreSQL.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub incomplete_rows: u64,
+    /// The rows of a status table that differed from the client records, and were corrected.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub repaired_rows: u64,
+    /// What was wrong with the target's data in the last minute, such as an output without a column.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub problems: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -164,4 +176,8 @@ pub struct ConnectionTest {
     pub endpoint: String,
     /// Why the connection failed.
     pub error: Option<String>,
+    /// The values that the sink would discard.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub warnings: Vec<String>,
 }

@@ -1,10 +1,13 @@
 //! Turns the entries of a feed into records for the rules and the history.
 
 use crate::Integration;
-use rollcall_broker::{Wills, event_message};
+use rollcall_broker::{IfFull, PlannedExports, Wills, event_message};
 use rollcall_connectors::RESYNC_PROPERTY;
 use rollcall_contracts::{EventKind, EventsGap, FeedEvent, MissingEvents, wall_clock};
+use rollcall_inbox::SpoolId;
 use rollcall_presence::{FeedEntry, Transition};
+use rollcall_raft::is_device;
+use rollcall_resources::integration::SinkTarget;
 use rollcall_types::{ClientId, FeedPosition, Message, MessageId, PartitionId, Record};
 use serde_json::{Value, json};
 use std::{net::SocketAddr, sync::Arc};
@@ -33,6 +36,25 @@ pub(crate) fn of_entry(node: &Integration, partition: PartitionId, entry: &FeedE
     let address = address.map(|ip| ip.to_string()).unwrap_or_default();
     let id = entry_id(entry.at.0, partition, entry.position);
     Some(Record { id, ..new_record(entry.at.0, entry.client_id.clone(), (&username, &address), message) })
+}
+
+/// Evaluates the rules. A status table gets no generated client id, which would leave a permanent row after one use.
+pub(crate) fn plan(node: &Integration, record: &Record) -> Option<PlannedExports> {
+    let mut planned = node.broker.exporter.plan(record, None, IfFull::Overdraw)?;
+    if !is_device(&record.client_id) {
+        let sinks = node.sinks.load();
+        let is_status_table = |id: &SpoolId| {
+            let SpoolId::Sink(name) = id else { return false };
+            let target = sinks.get(name).map(|sink| &sink.target);
+            matches!(target, Some(SinkTarget::Postgres(settings)) if settings.online_column.is_some())
+        };
+        planned.exports.retain_mut(|export| {
+            export.spools.retain(|id| !is_status_table(id));
+            export.dropped.retain(|id| !is_status_table(id));
+            !export.spools.is_empty() || !export.dropped.is_empty()
+        });
+    }
+    Some(planned)
 }
 
 /// Every leader computes the same id, so a receiver can recognize a record that a failover has stored twice. The time

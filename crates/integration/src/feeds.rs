@@ -7,7 +7,6 @@ use crate::{
     leader::{GroupLeader, RETRY_DELAY},
     resync::{self, PAGE_INTERVAL, Resyncer, StatusRules},
 };
-use rollcall_broker::IfFull;
 use rollcall_contracts::{Loss, LossReason, LossSubject, MissingEvents};
 use rollcall_inbox::{Export, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
 use rollcall_presence::Transition;
@@ -162,11 +161,11 @@ impl FeedExport {
     }
 
     fn plan(&self, record: Option<Record>) -> Vec<Export> {
-        let exporter = &self.leader.node.broker.exporter;
-        let Some(planned) = record.and_then(|record| exporter.plan(&record, None, IfFull::Overdraw)) else {
+        let node = &self.leader.node;
+        let Some(planned) = record.and_then(|record| feed_records::plan(node, &record)) else {
             return Vec::new();
         };
-        exporter.charge(&planned);
+        node.broker.exporter.charge(&planned);
         planned.exports
     }
 }

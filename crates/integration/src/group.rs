@@ -1,13 +1,8 @@
 //! Keeps one task running for each sink, source and feed of an inbox group, and restarts it when its settings change.
 
 use crate::{
-    client_ids, feeds,
-    leader::GroupLeader,
-    maintenance, placement,
-    resync::{initial_load, status_table},
-    shared::CHECK_INTERVAL,
-    sink::StopSignal,
-    sink_task, source, source_state,
+    client_ids, feeds, leader::GroupLeader, maintenance, placement, resync::initial_load, shared::CHECK_INTERVAL,
+    sink::StopSignal, sink_task, source, source_state,
 };
 use rollcall_resources::integration::{CompiledSink, CompiledSource};
 use rollcall_types::{InboxGroup, PartitionId};
@@ -79,7 +74,7 @@ impl<K: Ord + Clone, S: PartialEq + Clone> Tasks<K, S> {
 async fn run_sink(leader: GroupLeader, name: Arc<str>, sink: Arc<CompiledSink>, is_changed: bool, stop: StopSignal) {
     let task = sink_task::run(leader.clone(), name.clone(), sink.clone(), is_changed, stop);
     let resyncs = async {
-        tokio::join!(initial_load::run(&leader, &name, &sink), status_table::run(&leader, &name, &sink));
+        initial_load::run(&leader, &name, &sink).await;
         std::future::pending::<()>().await
     };
     tokio::select! {

@@ -18,6 +18,7 @@ mod coverage;
 mod failing_keys;
 mod feed_records;
 mod feeds;
+mod findings;
 mod group;
 mod group_spools;
 mod history_retention;
@@ -39,7 +40,9 @@ mod sink_task;
 mod source;
 mod source_limits;
 mod source_state;
+mod status_table;
 mod supervisor;
+mod table_checks;
 
 pub use alarms::IntegrationAlarms;
 pub use clock::Clock;

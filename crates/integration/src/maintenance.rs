@@ -1,9 +1,6 @@
 //! Maintains one inbox group: trims its histories, and removes what deleted settings have left in it.
 
-use crate::{
-    history_retention::Retention, leader::GroupLeader, resync::StatusRules, shared::CHECK_INTERVAL,
-    sink::retained_journal::JOURNAL_SUFFIX,
-};
+use crate::{history_retention::Retention, leader::GroupLeader, resync::StatusRules, shared::CHECK_INTERVAL};
 use rollcall_cluster::ResourceKey;
 use rollcall_inbox::{SpoolChange, SpoolId};
 use rollcall_resources::{HistoryKind, ResourceKind as _, SinkKind, SourceKind};
@@ -45,7 +42,8 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
     let has_history = resources.count(HistoryKind::PATH) > 0;
     let is_orphan = |id: &SpoolId| match id {
         SpoolId::Sink(name) | SpoolId::RetryKeys(name) => {
-            let name = name.strip_suffix(JOURNAL_SUFFIX).unwrap_or(name);
+            // A sink's journal and its findings have a suffix.
+            let name = name.split('/').next().unwrap_or(name);
             resources.get(&ResourceKey::new(SinkKind::PATH, name)).is_none()
         }
         SpoolId::Source(name) | SpoolId::SourceDeadLetters(name) => {

@@ -5,6 +5,7 @@ use crate::{
     clock::Clock,
     leader::GroupLeader,
     sink::{Connectors, ReplicatedLog, StopSignal, deliver_until},
+    table_checks::TableChecks,
 };
 use rollcall_connectors::mqtt::{self, Client};
 use rollcall_inbox::{Health, SpoolId};
@@ -42,7 +43,13 @@ pub(crate) async fn run(
         None => rollcall_connectors::sink(&settings.target, context.clone())
             .unwrap_or_else(|| crate::republish::sink(&leader, &name, &settings)),
     };
+    let checks = Arc::new(TableChecks::new(leader.clone(), name.clone(), settings.clone()));
     let connectors = match &settings.target {
+        SinkTarget::Postgres(target) => Connectors::from(rollcall_connectors::postgres::observed_sink(
+            target,
+            context.clone(),
+            Some(checks.clone()),
+        )),
         SinkTarget::Http(http) if http.concurrency > 1 => {
             let (main, stragglers) = rollcall_connectors::http::sink_with_stragglers(http, context.clone());
             let retries = rollcall_connectors::http::sink(http, context.clone());
@@ -51,12 +58,12 @@ pub(crate) async fn run(
         // The other types report a failing key without a timeout, and their order depends on using one connection.
         _ => Connectors::from(connector()),
     };
-    let moves = async {
-        release_moves(&leader, &name, &settings, || Some(connector())).await;
+    let background = async {
+        tokio::join!(release_moves(&leader, &name, &settings, || Some(connector())), checks.run());
         std::future::pending::<()>().await
     };
     tokio::select! {
-        () = moves => {}
+        () = background => {}
         () = deliver_until(stop, log, connectors, Clock::of(&leader.node.replication), name.clone(), settings.clone()) => {}
     }
 }

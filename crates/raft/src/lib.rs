@@ -65,6 +65,7 @@ pub use inboxes::spool_reader::{SpoolPage, SpoolRead, read_spool};
 pub use opaque::Opaque;
 pub use reads::queries::Queries;
 pub use reads::read_point::{ReadPointQuery, ReadPointResult, ReadPoints};
+pub use replica::fleets::is_device;
 pub use replica::machine::{Snapshots, run_blocking};
 pub use replica::partition::{Partition, PartitionEntry, PartitionOutcome};
 pub use replica::read_guard::ReplicaReadGuard;

@@ -8,7 +8,7 @@ use crate::input::{Input, emqx, native};
 use crate::inspect::{self, Operand};
 use crate::parse::parse;
 use crate::topics::{self, AWS_EVENTS, AWS_INGEST, Event};
-use crate::tree::{Item, Kind, Node, Tree};
+use crate::tree::{Item, Kind, Node, Tree, first_key};
 use rollcall_expression::Segment;
 use rollcall_filters::filter_matches;
 use rollcall_types::{check_topic_filter, split_shared};
@@ -173,6 +173,32 @@ impl Statement {
             Item::Output { target, node, .. } => Some((target.as_slice(), node)),
             _ => None,
         })
+    }
+
+    /// Returns false if the output can have fields that the statement does not name, as with `*`.
+    #[must_use]
+    pub fn names_all_outputs(&self) -> bool {
+        self.tree.select.iter().all(|item| item.named().is_some())
+    }
+
+    /// Returns true if an expression of this statement reads the payload or a part of it.
+    #[must_use]
+    pub fn reads_payload(&self, node: &Node) -> bool {
+        let is_payload = |name| self.tree.dialect == Dialect::Aws || name == "payload" || self.tree.is_variable(name);
+        node.names().map(first_key).any(is_payload) || node.descendants().any(|one| matches!(one.kind, Kind::Document))
+    }
+
+    /// Returns true if this field of the output is the whole payload, parsed if it is JSON.
+    #[must_use]
+    pub fn embeds_payload_as(&self, field: &str) -> bool {
+        let last = self.tree.select.iter().rev().find_map(|item| match item {
+            Item::Output { target, node, .. } => {
+                (first_key(target) == field).then(|| target.len() == 1 && node.is_payload())
+            }
+            Item::Star => native::is_built_in(field).then_some(field == "payload"),
+            Item::Spread(_) | Item::Value(_) => Some(false),
+        });
+        last == Some(true) && self.tree.dialect == Dialect::Rollcall && !self.tree.is_variable("payload")
     }
 
     /// Returns false if no output ever has this field.

@@ -118,8 +118,7 @@ impl<'a> Evaluation<'a> {
 
     /// Returns the records that differ from the message. The id of each depends on its element, so a retry keeps it.
     pub(super) fn outputs(&self, sinks: &Sinks) -> impl Iterator<Item = (Record, EncodedRecord)> {
-        let (record, payloads) =
-            (self.context.record, self.output.as_ref().map(RuleOutput::payloads).unwrap_or_default());
+        let (record, payloads) = (self.context.record, self.payloads(sinks));
         let Message { payload, properties, .. } = &*record.message;
         let input = if self.keeps(payload.len().saturating_mul(payloads.len()), sinks) {
             RuleInput::Kept {
@@ -138,6 +137,20 @@ impl<'a> Evaluation<'a> {
             let encoded = self.context.append(encode_record(&output), &provenance);
             (output, encoded)
         })
+    }
+
+    fn payloads(&self, sinks: &Sinks) -> Vec<Vec<u8>> {
+        let Ok(output) = &self.output else { return Vec::new() };
+        let is_table =
+            |name| sinks.get::<Arc<str>>(name).is_some_and(|sink| matches!(sink.target, SinkTarget::Postgres(_)));
+        if self.rule.sinks.iter().any(is_table) {
+            // Other sinks share the record, and their receivers may rely on compact JSON.
+            let (payload, only_numbers) = (&self.context.record.message.payload, !self.rule.sinks.iter().all(is_table));
+            if let Some(json) = self.rule.statement.encode_verbatim(output, payload, only_numbers) {
+                return vec![json];
+            }
+        }
+        output.payloads()
     }
 
     fn keeps(&self, bytes: usize, sinks: &Sinks) -> bool {

@@ -231,6 +231,9 @@ fn test_connection(kind: &str, arguments: &ConnectionTestArguments) -> Result<()
     let response = api.send(Method::Post, &format!("{path}/test"), &[], &body)?;
     let result: Received<ConnectionTest> =
         serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
+    for warning in &result.body.warnings {
+        output::print_stderr(printable(&format!("warning: {warning}")));
+    }
     let Some(error) = &result.body.error else {
         let sentence = format!("connected to {}", printable(&result.body.endpoint));
         return output::print_result(arguments.api.json, &result.json, sentence);
@@ -270,7 +273,8 @@ fn sink_row(sink: &SinkStatus) -> Vec<String> {
     };
     let state = if sink.loading && sink.state == "connected" { "loading" } else { &sink.state };
     let mut row = cells(&[&sink.name, &state, &lag, &sink.pending, &sink.delivered, &sink.dead, &dropped, &spool]);
-    row.push(optional(sink.error.as_ref()));
+    let problems = (!sink.problems.is_empty()).then(|| sink.problems.join(". "));
+    row.push(optional(sink.error.as_ref().or(problems.as_ref())));
     row
 }
 

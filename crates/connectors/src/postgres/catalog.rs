@@ -18,16 +18,27 @@ FROM parse_ident($1) parts";
 const VERSION: &str =
     "SELECT sum(xmin::text::bigint) AS version FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0";
 
-/// Follows domains and arrays to their base types.
+/// Follows domains and arrays to their base types, and the columns of views to those of their tables. Only a view's
+/// parse tree has that link. Its own target list follows those of its subqueries.
 const COLUMNS: &str = "\
-SELECT attname AS name, base.*, attgenerated <> '' AS is_generated, \
- attidentity <> '' OR pg_get_expr(adbin, adrelid) LIKE 'nextval(%' AS is_serial, \
- atthasdef OR attidentity <> '' AS has_default, NOT attnotnull AS is_nullable, \
+SELECT attname AS name, base.*, origin.*, (SELECT format_type(atttypid, atttypmod) FROM pg_type \
+ WHERE oid = atttypid AND has_schema_privilege(typnamespace, 'USAGE')) AS sql_type, \
  has_column_privilege(attrelid, attnum, 'INSERT') AS is_granted, \
  attnotnull AND (SELECT typdefault IS NULL FROM pg_type WHERE oid = atttypid) AS needs_value, \
  has_column_privilege(attrelid, attnum, 'SELECT') AS is_readable, \
  pg_column_is_updatable(attrelid, attnum, true) AS is_updatable \
-FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum), LATERAL (\
+FROM pg_attribute, LATERAL (\
+ WITH RECURSIVE source(relation, number, label) AS (SELECT attrelid, attnum, attname UNION \
+ SELECT below.* FROM source JOIN pg_rewrite ON ev_class = relation AND ev_type = '1', LATERAL (\
+ SELECT entry[2]::oid, entry[3]::int2, label FROM regexp_matches(ev_action::text, ':resno ' || number || \
+ ' :resname ([^:]*) :ressortgroupref [0-9]+ :resorigtbl ([0-9]+) :resorigcol ([0-9]+)', 'g') \
+ WITH ORDINALITY found(entry, place) ORDER BY entry[1] = label DESC, place DESC LIMIT 1) below \
+ WHERE pg_column_is_updatable(relation, number, false)) \
+ SELECT bool_or(a.attgenerated <> '') AS is_generated, \
+ bool_or(a.attidentity <> '' OR pg_get_expr(adbin, adrelid) LIKE 'nextval(%') AS is_serial, \
+ bool_or(a.atthasdef OR a.attidentity <> '') AS has_default, NOT bool_or(a.attnotnull) AS is_nullable \
+ FROM source JOIN pg_attribute a ON (a.attrelid, a.attnum) = (relation, number) \
+ LEFT JOIN pg_attrdef ON (adrelid, adnum) = (relation, number)) origin, LATERAL (\
  WITH RECURSIVE chain(id, depth, is_array) AS (SELECT atttypid, 0, false UNION ALL \
  SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, depth + 1, is_array OR typtype <> 'd' \
  FROM chain JOIN pg_type ON oid = id WHERE typtype = 'd' OR typcategory = 'A') \
@@ -37,6 +48,8 @@ WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY at
 #[derive(Clone)]
 pub(super) struct Column {
     pub(super) name: String,
+    /// `None` if the user may not name the type's schema.
+    pub(super) sql_type: Option<String>,
     pub(super) value_type: ColumnType,
     pub(super) has_default: bool,
     pub(super) is_nullable: bool,
@@ -132,6 +145,7 @@ fn columns_of(rows: &Rows) -> Vec<Column> {
         ["is_granted", "is_updatable"].map(|flag| (0..rows.rows.len()).any(|row| is(row, flag)).then_some(flag));
     let column = |row| Column {
         name: rows.get(row, "name").unwrap_or_default().to_owned(),
+        sql_type: rows.get(row, "sql_type").map(str::to_owned),
         value_type: ColumnType::new(rows.get(row, "type").unwrap_or_default(), is(row, "is_array")),
         has_default: is(row, "has_default"),
         is_nullable: is(row, "is_nullable"),

@@ -70,7 +70,7 @@ impl ColumnType {
             Value::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) if self.is_text() => Ok(self.convert_text(text)),
                 Ok(text) => {
-                    json::value(text).map_or_else(|| Ok(self.convert_text(text)), |json| self.convert_json(json))
+                    json::document(text).map_or_else(|| Ok(self.convert_text(text)), |json| self.convert_json(&json))
                 }
                 Err(_) => Ok(self.convert_text(&STANDARD.encode(bytes))),
             },

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rollcall_outbound_tls::Verification;
 use rollcall_postgres::{Config, DatabaseUrl, SslMode, TargetSession};
 use rollcall_resources::integration::{ConnectorError, PostgresSinkSettings, Secret, TlsSettings};
+use rollcall_types::Record;
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -54,6 +55,8 @@ pub(super) struct Database {
     context: Context,
     slots: SinkSlots,
     checks: Semaphore,
+    /// The last record that any stream has written.
+    pub(super) accepted: Mutex<Option<Record>>,
 }
 
 impl Database {
@@ -66,6 +69,7 @@ impl Database {
             context: context.clone(),
             slots: SinkSlots::new(limit, move || login.config(&context).map_err(|one| one.message)),
             checks: Semaphore::new(1),
+            accepted: Mutex::default(),
         }
     }
 

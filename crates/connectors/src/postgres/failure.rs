@@ -1,6 +1,9 @@
 //! Distinguishes the errors of one row, which becomes a dead letter, from outages, which are retried.
+//!
+//! A code decides only where its meaning is certain. Any other error is the row's if the table accepts other rows.
 
 use rollcall_postgres::{Error, ServerError};
+use rollcall_resources::integration::RecordOutcome;
 
 pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
 pub(super) const INSUFFICIENT_PRIVILEGE: &str = "42501";
@@ -12,14 +15,49 @@ const ROW_ERRORS: [&str; 9] = ["20", "21", "22", "23", "27", "38", "44", "54", "
 const ROW_ROUTINES: [&str; 4] = ["exec_stmt_raise", "ExecWithCheckOptions", "pg_error", "pg_parser_errhint"];
 /// The protection against transaction id wraparound, and a full table. Both have the code of a size limit.
 const OUTAGE_ROUTINES: [&str; 3] = ["GetNewTransactionId", "GetNewMultiXactId", "mdextend"];
+/// Transaction state, resources, timeouts and shutdown. Trying each row would only add to the server's load.
+const SERVER_ERRORS: [&str; 3] = ["25", "53", "57"];
+/// A missing privilege, table or schema. An administrator can add it, even if only a trigger of some rows needs it.
+const SETUP_ERRORS: [&str; 3] = [INSUFFICIENT_PRIVILEGE, "42P01", "3F"];
+/// Faults in the SQL of a trigger. One accepted row proves little, because it may have taken another branch.
+const SQL_ERRORS: [&str; 1] = ["42"];
+
+fn has_code(error: &ServerError, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| error.code.starts_with(prefix))
+}
+
+fn is_temporary(error: &ServerError) -> bool {
+    has_code(error, &OUTAGES) || OUTAGE_ROUTINES.contains(&&*error.routine)
+}
 
 pub(super) fn is_due_to_row(error: &ServerError) -> bool {
-    let has_code = |prefixes: &[&str]| prefixes.iter().any(|prefix| error.code.starts_with(prefix));
     // Some types report invalid input as a syntax error or an internal error.
     let is_invalid_input = error.parameter.is_some() && error.code != INSUFFICIENT_PRIVILEGE;
-    !has_code(&OUTAGES)
-        && !OUTAGE_ROUTINES.contains(&&*error.routine)
-        && (has_code(&ROW_ERRORS) || ROW_ROUTINES.contains(&&*error.routine) || is_invalid_input)
+    !is_temporary(error)
+        && (has_code(error, &ROW_ERRORS) || ROW_ROUTINES.contains(&&*error.routine) || is_invalid_input)
+}
+
+/// Returns true if other rows may succeed.
+pub(super) fn may_be_due_to_row(error: &ServerError) -> bool {
+    !error.is_fatal && (!has_code(error, &SERVER_ERRORS) || ROW_ROUTINES.contains(&&*error.routine))
+}
+
+/// Returns true if the error is the row's own as soon as another row succeeds.
+pub(super) fn depends_on_others(error: &ServerError) -> bool {
+    !(is_due_to_row(error) || is_temporary(error) || has_code(error, &SETUP_ERRORS) || has_code(error, &SQL_ERRORS))
+}
+
+/// Returns the outcome of a row that has failed by itself.
+pub(super) fn outcome_of(error: &ServerError, reason: String, others_succeed: bool) -> RecordOutcome {
+    if is_due_to_lock(error) {
+        RecordOutcome::Unavailable("another session has locked the row".to_owned())
+    } else if is_due_to_row(error) || (others_succeed && depends_on_others(error)) {
+        RecordOutcome::Rejected(reason)
+    } else if (is_temporary(error) || has_code(error, &SETUP_ERRORS)) && !ROW_ROUTINES.contains(&&*error.routine) {
+        RecordOutcome::Unavailable(reason)
+    } else {
+        RecordOutcome::Refused(reason)
+    }
 }
 
 pub(super) fn is_due_to_lock(error: &ServerError) -> bool {

@@ -8,28 +8,48 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_contracts::is_event_topic;
 use rollcall_resources::integration::{FieldPath, is_rule_output};
 use rollcall_types::Record;
-use std::{borrow::Cow, cell::OnceCell};
+use std::{
+    borrow::Cow,
+    cell::{Cell, OnceCell},
+};
 
 /// The names of the message that a publisher's own fields replace. The others cannot be forged.
 const REPLACEABLE: [&str; 2] = ["id", "timestamp"];
-const ENCODING_SUFFIX: &str = "_encoding";
+pub(super) const ENCODING_SUFFIX: &str = "_encoding";
 
 pub(super) struct Fields<'a> {
-    record: &'a Record,
+    pub(super) record: &'a Record,
     /// The record's payload, or an empty text if it is not JSON.
     json: &'a str,
-    output: Members<'a>,
+    pub(super) output: Members<'a>,
     /// False if the publisher has chosen the names in `output`.
-    is_trusted: bool,
+    pub(super) is_trusted: bool,
     inner_payload: OnceCell<Option<Cow<'a, str>>>,
+    /// What the columns have read so far.
+    pub(super) read: Cell<Read>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Read {
+    pub(super) whole_output: bool,
+    pub(super) any_field: bool,
+    /// The output's `payload`, or a part of it.
+    pub(super) inner_payload: bool,
 }
 
 impl<'a> Fields<'a> {
-    pub(super) fn new(record: &'a Record, has_json_template: bool) -> Self {
+    /// `json` is from [`json::of_payload`].
+    pub(super) fn new(record: &'a Record, json: &'a str, has_json_template: bool) -> Self {
         let message = &record.message;
-        let json = str::from_utf8(&message.payload).ok().and_then(json::value).unwrap_or_default();
         let is_trusted = has_json_template || is_rule_output(message) || is_event_topic(&message.topic);
-        Fields { record, json, output: json::members(json), is_trusted, inner_payload: OnceCell::new() }
+        Fields {
+            record,
+            json,
+            output: json::members(json),
+            is_trusted,
+            inner_payload: OnceCell::new(),
+            read: Cell::default(),
+        }
     }
 
     pub(super) fn get(&self, path: &FieldPath) -> Option<Value<'_>> {
@@ -57,12 +77,20 @@ impl<'a> Fields<'a> {
 
     /// Only a rule can give another value, so that a publisher cannot write the rows of other clients.
     pub(super) fn client_id(&self, path: &FieldPath) -> Value<'_> {
-        self.of_output(&path.keys)
-            .filter(|_| self.is_trusted)
+        self.is_trusted
+            .then(|| self.of_output(&path.keys))
+            .flatten()
             .unwrap_or_else(|| Value::Text(self.record.client_id.as_str().into()))
     }
 
     fn of_output(&self, keys: &[String]) -> Option<Value<'_>> {
+        let value = self.find_in_output(keys)?;
+        let is_inner = keys.first().is_some_and(|name| name.eq_ignore_ascii_case("payload"));
+        self.read.update(|read| Read { any_field: true, inner_payload: read.inner_payload || is_inner, ..read });
+        Some(value)
+    }
+
+    fn find_in_output(&self, keys: &[String]) -> Option<Value<'_>> {
         let (name, rest) = keys.split_first()?;
         let value = json::member(&self.output, name).or_else(|| json::elements(self.json).nth(name.parse().ok()?))?;
         let Some(value) = json::descend(value, rest) else {
@@ -87,7 +115,9 @@ impl<'a> Fields<'a> {
         let payload = self.inner_payload.get_or_init(|| {
             json::member(&self.output, "payload").map(|value| json::embedded(value).map_or(value.into(), Cow::Owned))
         });
-        json::descend(payload.as_deref()?, keys).map(|value| Value::Json(value.into()))
+        let value = json::descend(payload.as_deref()?, keys)?;
+        self.read.update(|read| Read { any_field: true, inner_payload: true, ..read });
+        Some(Value::Json(value.into()))
     }
 
     fn of_message(&self, name: &str, rest: &[String]) -> Option<Value<'_>> {
@@ -103,7 +133,10 @@ impl<'a> Fields<'a> {
             ("qos", []) => Value::Json((message.qos as u8).to_string().into()),
             ("retain", []) => Value::Json(message.retain.to_string().into()),
             ("timestamp", []) => Value::Json(id.time().unix_ms().to_string().into()),
-            ("payload", []) => Value::Bytes(message.payload.as_slice().into()),
+            ("payload", []) => {
+                self.read.update(|read| Read { whole_output: true, ..read });
+                Value::Bytes(message.payload.as_slice().into())
+            }
             ("user_properties", []) => {
                 Value::Json(serde_json::Value::from_iter(properties.cloned()).to_string().into())
             }

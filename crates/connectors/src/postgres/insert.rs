@@ -64,7 +64,19 @@ pub(super) fn split<'a>(mapping: &Mapping, mut rows: &'a [&'a Row]) -> Vec<&'a [
     parts
 }
 
+/// What an upsert does with an existing row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Existing {
+    Keep,
+    UpdateUnlessNewer,
+    Update,
+}
+
 pub(super) fn statement(mapping: &Mapping, rows: &[&Row]) -> Statement {
+    upsert(mapping, rows, Existing::UpdateUnlessNewer)
+}
+
+pub(super) fn upsert(mapping: &Mapping, rows: &[&Row], existing: Existing) -> Statement {
     let is_used = |column: &usize| !mapping.is_by_name || rows.iter().any(|row| row.cells[*column].is_some());
     let columns: Vec<_> = (0..mapping.columns.len()).filter(is_used).collect();
     let names: Vec<_> = columns.iter().map(|column| mapping.columns[*column].sql_name.as_str()).collect();
@@ -92,7 +104,7 @@ pub(super) fn statement(mapping: &Mapping, rows: &[&Row]) -> Statement {
         values.push(')');
     }
     let list = names.iter().copied().chain(kept.iter().map(String::as_str)).collect::<Vec<_>>().join(",");
-    let (table, conflict) = (&mapping.table.name, on_conflict(mapping, &names));
+    let (table, conflict) = (&mapping.table.name, on_conflict(mapping, &names, existing));
     let sql = format!("INSERT INTO {table} AS t ({list}) OVERRIDING SYSTEM VALUE VALUES {values}{conflict}");
     Statement::with_parameters(sql, parameters)
 }
@@ -118,18 +130,18 @@ fn key_condition(mapping: &Mapping, row: &Row, parameters: &mut Vec<Parameter>) 
     mapping.key.iter().map(comparison).collect::<Vec<_>>().join(" AND ")
 }
 
-fn on_conflict(mapping: &Mapping, names: &[&str]) -> String {
+fn on_conflict(mapping: &Mapping, names: &[&str], existing: Existing) -> String {
     let key = mapping.key_names.join(",");
     if key.is_empty() {
         return String::new();
     }
     let updated = names.iter().filter(|name| !mapping.key_names.iter().any(|key| key == *name));
     let updates = updated.map(|name| format!("{name} = excluded.{name}")).collect::<Vec<_>>().join(",");
-    if updates.is_empty() {
+    if updates.is_empty() || existing == Existing::Keep {
         return format!(" ON CONFLICT ({key}) DO NOTHING");
     }
-    let condition =
-        mapping.version_name.as_ref().map(|name| format!(" WHERE t.{name} IS NULL OR t.{name} <= excluded.{name}"));
+    let version = mapping.version_name.as_ref().filter(|_| existing == Existing::UpdateUnlessNewer);
+    let condition = version.map(|name| format!(" WHERE t.{name} IS NULL OR t.{name} <= excluded.{name}"));
     format!(" ON CONFLICT ({key}) DO UPDATE SET {updates}{}", condition.unwrap_or_default())
 }
 

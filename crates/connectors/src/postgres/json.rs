@@ -1,5 +1,6 @@
 //! Splits JSON into the texts of its values, so that numbers keep all their digits.
 
+use rollcall_resources::integration::parse_exact_json;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 
@@ -21,6 +22,17 @@ pub(super) fn value(text: &str) -> Option<&str> {
     split_value(text.trim_start_matches('\u{feff}')).filter(|(_, rest)| rest.is_empty()).map(|(value, _)| value)
 }
 
+/// Like [`value`], but also takes the objects and arrays that only the reader of the rules accepts, as with `NaN`.
+pub(super) fn document(text: &str) -> Option<Cow<'_, str>> {
+    let lenient = || parse_exact_json(text).filter(|json| json.is_object() || json.is_array());
+    value(text).map(Cow::Borrowed).or_else(|| Some(lenient()?.to_string().into()))
+}
+
+/// Returns an empty text if the payload is not JSON.
+pub(super) fn of_payload(payload: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(payload).ok().and_then(document).unwrap_or_default()
+}
+
 /// Returns `None` for another type, and for a string with a lone surrogate.
 pub(super) fn string(value: &str) -> Option<Cow<'_, str>> {
     let inner = value.strip_prefix('"')?.strip_suffix('"')?;
@@ -29,7 +41,7 @@ pub(super) fn string(value: &str) -> Option<Cow<'_, str>> {
 
 /// Returns the object or array that a string contains, as the `payload` of an EMQX rule does.
 pub(super) fn embedded(string_value: &str) -> Option<String> {
-    value(&string(string_value)?).filter(|inner| inner.starts_with(['{', '['])).map(str::to_owned)
+    document(&string(string_value)?).filter(|inner| inner.starts_with(['{', '['])).map(Cow::into_owned)
 }
 
 /// Returns the elements of an array, or the keys and values of an object in turn.

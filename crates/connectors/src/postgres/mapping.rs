@@ -5,6 +5,7 @@ use super::{
     convert::Value,
     failure::Failure,
     fields::Fields,
+    json,
 };
 use rollcall_postgres::{Parameter, quote_identifier};
 use rollcall_resources::integration::{FieldPath, PostgresSinkSettings};
@@ -15,14 +16,14 @@ pub(super) type Cells = Vec<Option<Parameter>>;
 
 pub(super) struct MappedColumn {
     pub(super) sql_name: String,
-    column: Column,
-    field: FieldPath,
+    pub(super) column: Column,
+    pub(super) field: FieldPath,
     /// Without a version, an upsert would silently change nothing.
     is_required: bool,
     /// A null field overrides the default.
     pub(super) writes_null: bool,
     /// It is named `client_id`, and has no configured field.
-    is_client_id: bool,
+    pub(super) is_client_id: bool,
 }
 
 pub(super) struct Mapping {
@@ -34,7 +35,7 @@ pub(super) struct Mapping {
     pub(super) key: Vec<usize>,
     pub(super) version_name: Option<String>,
     pub(super) is_by_name: bool,
-    has_json_template: bool,
+    pub(super) has_json_template: bool,
 }
 
 impl Mapping {
@@ -83,13 +84,16 @@ impl Mapping {
 
     /// Fails with the reason for a dead letter.
     pub(super) fn cells(&self, record: &Record) -> Result<Cells, String> {
-        let fields = Fields::new(record, self.has_json_template);
+        self.cells_of(&Fields::new(record, &json::of_payload(&record.message.payload), self.has_json_template))
+    }
+
+    pub(super) fn cells_of(&self, fields: &Fields<'_>) -> Result<Cells, String> {
         let mut cells = Vec::with_capacity(self.columns.len());
         for mapped in &self.columns {
             let value = if mapped.is_client_id {
                 Some(fields.client_id(&mapped.field))
             } else if self.is_by_name {
-                mapped.find_by_name(&fields)
+                mapped.find_by_name(fields)
             } else {
                 fields.get(&mapped.field)
             };

@@ -1,36 +1,37 @@
 //! The PostgreSQL sink. A batch and its stream's position commit in one transaction, so no record is written twice.
 //!
 //! `fields` and `convert` turn a record into values, `mapping` into rows, and `insert` into statements. `write` isolates
-//! the rows that the database rejects. `position` decides which records are new.
+//! the rows that the database rejects. `position` decides which records are new. `discards` finds the values that
+//! reach no column, and `status_table` compares and repairs rows apart from the delivery.
 
 mod catalog;
 mod convert;
 mod database;
+mod discards;
 mod failure;
 mod fields;
 mod insert;
 mod json;
 mod mapping;
-mod online_rows;
 mod position;
 mod position_table;
 mod slots;
-mod table_identity;
+mod status_table;
 mod transaction;
 mod write;
 
-pub use online_rows::OnlineRows;
-pub use table_identity::TableIdentity;
+pub use discards::DiscardObserver;
+pub use status_table::{ExpectedRows, OnlinePage, OnlineRow, Repairs, RowState, StatusTable};
 
 use crate::context::Context;
 use async_trait::async_trait;
 use database::Database;
-use failure::{Failure, is_due_to_lock, is_due_to_row};
+use failure::{Failure, is_due_to_lock, is_due_to_row, may_be_due_to_row};
 use mapping::Mapping;
 use position_table::{PositionTable, stream_of};
-use rollcall_postgres::Error;
+use rollcall_postgres::{Error, ServerError};
 use rollcall_resources::integration::{
-    BatchOutcome, ConnectorError, PostgresSinkSettings, RecordOutcome, Sink, SinkRecord, transfer_timeout,
+    BatchOutcome, ConnectorError, NamedOutputs, PostgresSinkSettings, RecordOutcome, Sink, SinkRecord, transfer_timeout,
 };
 use std::{
     collections::{BTreeSet, HashSet},
@@ -39,20 +40,29 @@ use std::{
     time::Duration,
 };
 use transaction::Transaction;
-use write::Writer;
+use write::{Batch, Writer};
 
 /// How often one send starts again because the table's columns have changed.
 const TABLE_CHANGES_MAX: usize = 3;
 /// How often one call starts again because it has lost its connection to another sink.
 const PREEMPTIONS_MAX: usize = 2;
-const LOCKED_KEYS_MAX: usize = 10_000;
+const FAILED_KEYS_MAX: usize = 10_000;
 const DISCARDED_MAX: usize = 100_000;
 
 #[must_use]
 pub fn sink(settings: &PostgresSinkSettings, context: Context) -> Box<dyn Sink> {
+    observed_sink(settings, context, None)
+}
+
+#[must_use]
+pub fn observed_sink(
+    settings: &PostgresSinkSettings,
+    context: Context,
+    observer: Option<Arc<dyn DiscardObserver>>,
+) -> Box<dyn Sink> {
     Box::new(PostgresSink {
         via: format!("{}/{}", context.cluster_id, context.name),
-        identity_key: settings.online_column.is_some().then(|| table_identity::key(settings, &context)),
+        observer,
         database: Database::shared(settings, context),
         settings: settings.clone(),
         tables: None,
@@ -61,7 +71,7 @@ pub fn sink(settings: &PostgresSinkSettings, context: Context) -> Box<dyn Sink> 
         removed_before: 0,
         discarded: BTreeSet::new(),
         committed_before: 0,
-        locked_keys: HashSet::new(),
+        failed_keys: HashSet::new(),
     })
 }
 
@@ -71,6 +81,22 @@ pub async fn test(settings: &PostgresSinkSettings, context: Context) -> Result<(
     let mut transaction = database.transaction(timeout_of(settings)).await?;
     let result = Tables::prepare(&mut transaction, settings).await.map(drop);
     transaction.finish(result).await
+}
+
+/// Describes the outputs that have no column. It leaves no table behind.
+pub async fn unused_outputs(
+    settings: &PostgresSinkSettings,
+    context: Context,
+    outputs: &NamedOutputs,
+) -> Result<Option<String>, ConnectorError> {
+    if outputs.names.is_empty() {
+        return Ok(None);
+    }
+    let database = Database::shared(settings, context);
+    let _turn = database.check_turn().await;
+    let mut transaction = database.transaction(timeout_of(settings)).await?;
+    let mapping = catalog::find_or_create(&mut transaction, settings).await.and_then(|one| Mapping::new(one, settings));
+    transaction.finish(mapping.map(|mapping| discards::of_rules(&mapping, outputs))).await
 }
 
 /// Makes sure that a record is never written with its current sequence number. Returns false if it is written already.
@@ -135,8 +161,7 @@ struct PostgresSink {
     tables: Option<Tables>,
     writer: Writer,
     via: String,
-    /// Set for a status table.
-    identity_key: Option<String>,
+    observer: Option<Arc<dyn DiscardObserver>>,
     /// The stream in which `removed_before` counts.
     stream: String,
     removed_before: u64,
@@ -144,48 +169,49 @@ struct PostgresSink {
     discarded: BTreeSet<u64>,
     /// The stored position has reached this sequence number.
     committed_before: u64,
-    /// Their retries do not wait for locks, which would delay the other keys each time.
-    locked_keys: HashSet<String>,
+    /// Their retries start with single rows, because a wait for locks would delay the other keys each time.
+    failed_keys: HashSet<String>,
 }
 
 #[derive(Clone, Copy)]
-enum LockedRows {
-    Wait,
-    Skip,
+enum Attempt {
+    Together,
+    Singly,
 }
 
 impl PostgresSink {
-    /// Also looks for lost commits, which no batch would find in an idle stream.
-    async fn check_tables(&self, transaction: &mut Transaction<'_>) -> Result<Tables, Failure> {
-        let (tables, mut report) = (Tables::prepare(transaction, &self.settings).await?, None);
-        if let Some(key) = &self.identity_key {
-            let position = tables.positions.peek(transaction, &self.stream).await?;
-            report = tables.positions.report_loss(key, &self.stream, &position, self.removed_before);
+    fn report_discards(&self, mut discards: Vec<(usize, String)>, outcomes: &[RecordOutcome]) {
+        discards.retain(|(index, _)| outcomes[*index] == RecordOutcome::Delivered);
+        let rows = discards.len() as u64;
+        if let Some((observer, (_, cause))) = self.observer.as_ref().zip(discards.pop()) {
+            observer.discarded(rows, cause);
         }
-        transaction.commit(Vec::from_iter(report)).await?;
-        Ok(tables)
     }
 
     fn note_outcomes(&mut self, batch: &[SinkRecord], outcomes: &[RecordOutcome]) {
+        if let Some(last) = outcomes.iter().rposition(|outcome| *outcome == RecordOutcome::Delivered) {
+            *self.database.accepted.lock() = Some(batch[last].record.clone());
+        }
         for (record, outcome) in batch.iter().zip(outcomes) {
             if outcome.is_settled() {
                 self.committed_before = self.committed_before.max(record.sequence + 1);
-                self.locked_keys.remove(&record.key);
-            } else if matches!(outcome, RecordOutcome::Unavailable(_)) && self.locked_keys.len() < LOCKED_KEYS_MAX {
-                self.locked_keys.insert(record.key.clone());
+                self.failed_keys.remove(&record.key);
+            } else if matches!(outcome, RecordOutcome::Unavailable(_)) && self.failed_keys.len() < FAILED_KEYS_MAX {
+                self.failed_keys.insert(record.key.clone());
             }
         }
     }
 
-    /// Returns `None` if an upsert's wait for a lock has timed out, in which case nothing is written.
+    /// Returns `None` if nothing is written, and only single rows can show whether the cause affects all of them.
     async fn write(
         &mut self,
         transaction: &mut Transaction<'_>,
         batch: &[SinkRecord],
-        locked_rows: LockedRows,
+        attempt: Attempt,
     ) -> Result<Option<Vec<RecordOutcome>>, Failure> {
         let Some(stream) = batch.first().map(stream_of) else { return Ok(Some(Vec::new())) };
         let sequences = Vec::from_iter(batch.iter().map(|one| one.sequence).chain(self.discarded.iter().copied()));
+        let outputs = self.observer.as_ref().map(|observer| observer.named_outputs()).unwrap_or_default();
         for _ in 0..TABLE_CHANGES_MAX {
             let tables = match self.tables.take() {
                 Some(tables) => tables,
@@ -202,22 +228,26 @@ impl PostgresSink {
             if records > 0 {
                 tracing::warn!(stream, records, "the database has lost committed records");
             }
-            let report = self
-                .identity_key
-                .as_ref()
-                .and_then(|key| tables.positions.report_loss(key, &stream, &position, self.removed_before));
             let earlier = position.outcomes(batch);
             position.forget(&self.discarded);
             let store = |outcomes: &[RecordOutcome]| {
-                let after = position.after(batch, outcomes, self.removed_before);
-                report.iter().cloned().chain(tables.positions.store(&stream, after)).collect()
+                tables.positions.store(&stream, position.after(batch, outcomes, self.removed_before))
             };
-            let written = match locked_rows {
-                LockedRows::Wait => self.writer.write(transaction, &tables.mapping, batch, earlier, store).await,
-                LockedRows::Skip => write::write_unlocked(transaction, &tables.mapping, batch, earlier, store).await,
+            let (mapping, mut rows) =
+                (&tables.mapping, Batch { records: batch, outputs: &outputs, discards: Vec::new() });
+            let written = match attempt {
+                Attempt::Together => self.writer.write(transaction, mapping, &mut rows, earlier, store).await,
+                Attempt::Singly => {
+                    let accepted = self.database.accepted.lock().clone();
+                    write::write_singly(transaction, mapping, &mut rows, accepted.as_ref(), earlier, store).await
+                }
+            };
+            let needs_single_rows = |error: &ServerError| match is_due_to_lock(error) {
+                true => mapping.is_upsert(),
+                false => matches!(attempt, Attempt::Together) && may_be_due_to_row(error),
             };
             let outcomes = match written {
-                Err(Error::Server(error)) if is_due_to_lock(&error) && tables.mapping.is_upsert() => {
+                Err(Error::Server(error)) if needs_single_rows(&error) => {
                     self.writer = Writer::default();
                     return Ok(None);
                 }
@@ -228,9 +258,7 @@ impl PostgresSink {
                 }
                 result => result?,
             };
-            if let Some(key) = &self.identity_key {
-                table_identity::recount(transaction, &tables, key, batch).await;
-            }
+            self.report_discards(rows.discards, &outcomes);
             self.tables = Some(tables);
             self.discarded.clear();
             self.note_outcomes(batch, &outcomes);
@@ -248,7 +276,7 @@ impl Sink for PostgresSink {
         let mut restarts = 0..PREEMPTIONS_MAX;
         loop {
             let mut transaction = self.database.transaction(timeout_of(&self.settings)).await?;
-            let result = self.check_tables(&mut transaction).await;
+            let result = Tables::open(&mut transaction, &self.settings).await;
             if !transaction.is_preempted || restarts.next().is_none() {
                 self.tables = Some(transaction.finish(result).await?);
                 return Ok(());
@@ -274,24 +302,24 @@ impl Sink for PostgresSink {
         let (database, largest) = (self.database.clone(), batch.iter().map(SinkRecord::size).max().unwrap_or(0));
         let timeout = transfer_timeout(timeout_of(&self.settings), largest);
         let sent = async {
-            let is_retry = batch.iter().all(|record| self.locked_keys.contains(&record.key));
-            let mut locked_rows = if is_retry { LockedRows::Skip } else { LockedRows::Wait };
+            let is_retry = batch.iter().all(|record| self.failed_keys.contains(&record.key));
+            let mut attempt = if is_retry { Attempt::Singly } else { Attempt::Together };
             let mut restarts = 0..PREEMPTIONS_MAX;
             loop {
                 let mut transaction = database.transaction(timeout).await?;
-                let result = self.write(&mut transaction, batch, locked_rows).await;
+                let result = self.write(&mut transaction, batch, attempt).await;
                 if transaction.is_preempted && restarts.next().is_some() {
                     // The wait for a locked row can be longer than a time slice.
                     if restarts.is_empty() && !self.settings.upsert_key.is_empty() {
-                        locked_rows = LockedRows::Skip;
+                        attempt = Attempt::Singly;
                     }
                     continue;
                 }
-                match (transaction.finish(result).await?, locked_rows) {
+                match (transaction.finish(result).await?, attempt) {
                     (Some(outcomes), _) => return Ok(outcomes),
-                    // The next attempt opens the tables again, which fails if a whole table is locked.
-                    (None, LockedRows::Wait) => locked_rows = LockedRows::Skip,
-                    (None, LockedRows::Skip) => break,
+                    // The next attempt opens the tables again, which fails if a whole table is locked or unusable.
+                    (None, Attempt::Together) => attempt = Attempt::Singly,
+                    (None, Attempt::Singly) => break,
                 }
             }
             Err(ConnectorError::new("another session has locked the sink's row in the position table"))

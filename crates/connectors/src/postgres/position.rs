@@ -90,15 +90,6 @@ impl Position {
         pages
     }
 
-    /// Considers only the loaded pages.
-    pub(super) fn has_unsettled_before(&self, sequence: u64) -> bool {
-        *self.gaps.keys().next().unwrap_or(&self.next) < sequence
-    }
-
-    pub(super) fn pages_before(&self, sequence: u64) -> Range<u64> {
-        self.pages.start..self.pages.end.min(sequence.div_ceil(PAGE_SEQUENCES))
-    }
-
     fn retain_pages(&mut self, kept: Range<u64>) {
         let Range { start, end } = self.pages;
         self.pages = kept.start.max(start).min(end)..kept.end.max(start).min(end);

@@ -8,7 +8,7 @@ use super::{
 use rollcall_postgres::{Error, Rows, Statement};
 use rollcall_resources::integration::{PostgresSinkSettings, SinkRecord, TableName};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 const COLUMNS: &str = "(stream text PRIMARY KEY, position jsonb NOT NULL, updated_at timestamptz NOT NULL)";
 
@@ -31,7 +31,6 @@ SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' AND g
 AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
 AND (classid::bigint << 32 | objid::bigint) = hashtextextended($1, 0)";
 
-pub(super) const SERVER_START: &str = "SELECT extract(epoch FROM pg_postmaster_start_time())::text AS started";
 const IS_IN_PAGE_RANGE: &str = r#"stream COLLATE "C" >= $1 AND stream COLLATE "C" < $2"#;
 
 fn page_key(stream: &str, number: u64) -> String {
@@ -127,11 +126,6 @@ impl PositionTable {
         Ok((position, std::array::from_fn(|index| results[2 + index].clone())))
     }
 
-    /// Reads a position without its lock and its pages.
-    pub(super) async fn peek(&self, transaction: &mut Transaction<'_>, stream: &str) -> Result<Position, Failure> {
-        parse(stream, &transaction.query(&[self.get(stream)]).await?[0])
-    }
-
     pub(super) fn store(&self, stream: &str, mut position: Position) -> Vec<Statement> {
         let (name, mut statements) = (&self.name, Vec::new());
         for pages in &position.obsolete {
@@ -150,50 +144,11 @@ impl PositionTable {
         statements
     }
 
-    /// Returns the statement that clears a status table's identity if the position lacks records that have left the
-    /// spool. It does nothing unless the server has restarted since the last load, because records can also be dropped.
-    pub(super) fn report_loss(
-        &self,
-        identity_key: &str,
-        stream: &str,
-        position: &Position,
-        removed_before: u64,
-    ) -> Option<Statement> {
-        let (is_lost, pages) = (position.has_unsettled_before(removed_before), position.pages_before(removed_before));
-        if !is_lost && pages.is_empty() {
-            return None;
-        }
-        let (name, [start, end]) = (&self.name, [pages.start, pages.end].map(|number| page_key(stream, number)));
-        let sql = format!(
-            "UPDATE {name} SET position = position - 'table' \
-             WHERE stream = $3 AND position->>'started' <> ({SERVER_START}) AND ({is_lost} OR EXISTS (\
-             SELECT FROM {name} page, jsonb_object_keys(page.position->'gaps') gap \
-             WHERE {IS_IN_PAGE_RANGE} AND gap::numeric < $4))"
-        );
-        Some(statement(&sql, [&start, &end, identity_key, &removed_before.to_string()]))
-    }
-
-    pub(super) fn merge(&self, key: &str, fields: &Value) -> Statement {
-        let name = &self.name;
-        let sql = format!("UPDATE {name} SET position = position || $2::jsonb, updated_at = now() WHERE stream = $1");
-        statement(&sql, [key, &fields.to_string()])
-    }
-
-    /// Selects when another cluster last checked the same status table.
-    pub(super) fn foreign_check(&self, cluster_id: &str, table: &str) -> Statement {
-        let sql = format!(
-            "SELECT max(updated_at) AS time FROM {} WHERE position->>'oid' = to_regclass($2)::oid::text \
-             AND split_part(stream, '/', 1) <> $1",
-            self.name
-        );
-        statement(&sql, [cluster_id, table])
-    }
-
-    pub(super) fn get(&self, key: &str) -> Statement {
+    fn get(&self, key: &str) -> Statement {
         statement(&self.select, [key])
     }
 
-    pub(super) fn set(&self, key: &str, json: &str) -> Statement {
+    fn set(&self, key: &str, json: &str) -> Statement {
         statement(&self.upsert, [key, json])
     }
 }

@@ -15,11 +15,12 @@ pub(super) const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An asynchronous commit could be lost after its records have left the spool. Without the connection check, which
-/// not every platform has, the server keeps running the statement of a closed connection.
+/// not every platform has, the server keeps running the statement of a closed connection. Compiling a catalog query
+/// would take far longer than running it.
 const SETTINGS: &str = "\
 SELECT current_setting('transaction_read_only') AS read_only, set_config('lock_timeout', $1, true), \
 set_config('statement_timeout', $2, true), set_config('idle_in_transaction_session_timeout', $2, true), \
-set_config('client_min_messages', 'error', true), \
+set_config('client_min_messages', 'error', true), set_config('jit', 'off', true), \
 CASE WHEN version() LIKE '%linux%' AND current_setting('client_connection_check_interval', true) IS NOT NULL \
 THEN set_config('client_connection_check_interval', '100', true) END, \
 set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'local'), true)";
@@ -100,6 +101,21 @@ impl<'a> Transaction<'a> {
     ) -> Result<Vec<Option<ServerError>>, Error> {
         let groups: Vec<_> = groups.iter().map(Vec::as_slice).collect();
         Ok(self.run(&groups, self.timeout, is_expected).await?.into_iter().map(Result::err).collect())
+    }
+
+    /// Runs each statement in a savepoint, all in one round trip.
+    pub(super) async fn try_each(
+        &mut self,
+        statements: Vec<Statement>,
+        is_expected: fn(&ServerError) -> bool,
+    ) -> Result<Vec<Result<Rows, ServerError>>, Error> {
+        let [undo, release, save] = ["ROLLBACK TO one", "RELEASE one", "SAVEPOINT one"].map(Statement::from);
+        let mut groups = vec![vec![save.clone()]];
+        groups.extend(statements.into_iter().map(|one| vec![undo.clone(), one, release.clone(), save.clone()]));
+        groups.push(vec![undo, release]);
+        let groups: Vec<_> = groups.iter().map(Vec::as_slice).collect();
+        let results = self.run(&groups, self.timeout, is_expected).await?.into_iter().skip(1).take(groups.len() - 2);
+        Ok(results.map(|result| result.map(|mut rows| rows.swap_remove(1))).collect())
     }
 
     /// Runs `last` in the same round trip.

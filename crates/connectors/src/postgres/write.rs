@@ -1,13 +1,15 @@
 //! Writes a batch, and finds the rows that the database rejects or has locked in a fixed number of round trips.
 
 use super::{
-    failure::{is_due_to_lock, is_due_to_row},
+    discards::checked_cells,
+    failure::{Failure, depends_on_others, is_due_to_row, may_be_due_to_row, outcome_of},
     insert::{self, Row},
     mapping::Mapping,
     transaction::{LOCK_TIMEOUT, Transaction},
 };
 use rollcall_postgres::{Error, ServerError, Statement};
-use rollcall_resources::integration::{RecordOutcome, SinkRecord};
+use rollcall_resources::integration::{NamedOutputs, RecordOutcome, SinkRecord};
+use rollcall_types::Record;
 use std::{collections::BTreeSet, time::Duration};
 
 /// If more than one row in this many was rejected, most statements fail, so the next batch starts with single rows.
@@ -19,7 +21,14 @@ const RESTART: &str = "ROLLBACK TO batch";
 const ROW_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The wait for each row after that. It is the shortest possible, because every row of the batch may be locked.
 const SKIP_LOCKED_TIMEOUT: Duration = Duration::from_millis(1);
-const ROW_IS_LOCKED: &str = "another session has locked the row";
+
+/// The records of one attempt.
+pub(super) struct Batch<'a> {
+    pub(super) records: &'a [SinkRecord],
+    pub(super) outputs: &'a NamedOutputs,
+    /// Receives the position of each record whose row lacks a value, with the cause.
+    pub(super) discards: Vec<(usize, String)>,
+}
 
 /// Remembers the last batch, to avoid attempts that are likely to fail.
 #[derive(Default)]
@@ -34,7 +43,7 @@ impl Writer {
         &mut self,
         transaction: &mut Transaction<'_>,
         mapping: &Mapping,
-        batch: &[SinkRecord],
+        batch: &mut Batch<'_>,
         mut outcomes: Vec<RecordOutcome>,
         store: impl Fn(&[RecordOutcome]) -> Vec<Statement>,
     ) -> Result<Vec<RecordOutcome>, Error> {
@@ -69,26 +78,50 @@ impl Writer {
             errors = try_parts(transaction, mapping, &parts, vec![RESTART.into()], is_due_to_row).await?;
         }
         *self = Writer { rows: rows.len(), rejected: errors.iter().flatten().count() };
-        commit_parts(transaction, mapping, &parts, errors, outcomes, store).await
+        commit_parts(transaction, mapping, &parts, errors, false, outcomes, store).await
     }
 }
 
-/// Like [`Writer::write`], but a record whose row is locked is unavailable. Only the first unsettled record of each key
-/// is tried, because the next one could overtake it.
-pub(super) async fn write_unlocked(
+/// Like [`Writer::write`], but each row fails by itself, even if it is locked or its error could be an outage. Only the
+/// first unsettled record of each key is tried, because the next one could overtake it.
+///
+/// `accepted` is a record that was written earlier. It shows whether the table works if no row of the batch does.
+pub(super) async fn write_singly(
     transaction: &mut Transaction<'_>,
     mapping: &Mapping,
-    batch: &[SinkRecord],
+    batch: &mut Batch<'_>,
+    accepted: Option<&Record>,
     mut outcomes: Vec<RecordOutcome>,
     store: impl Fn(&[RecordOutcome]) -> Vec<Statement>,
 ) -> Result<Vec<RecordOutcome>, Error> {
-    let mut keys = BTreeSet::new();
-    let rows = new_rows(mapping, batch, &mut outcomes, |index| keys.insert(&batch[index].key));
+    let (records, mut keys) = (batch.records, BTreeSet::new());
+    let rows = new_rows(mapping, batch, &mut outcomes, |index| keys.insert(&records[index].key));
     let rows = insert::order(mapping, &rows);
     let (parts, start) = (Vec::from_iter(rows.chunks(1)), start_statements(transaction, SKIP_LOCKED_TIMEOUT));
-    let is_expected = |error: &ServerError| is_due_to_row(error) || is_due_to_lock(error);
-    let errors = try_parts(transaction, mapping, &parts, start, is_expected).await?;
-    commit_parts(transaction, mapping, &parts, errors, outcomes, store).await
+    let mut errors = try_parts(transaction, mapping, &parts, start, may_be_due_to_row).await?;
+    let mut others_succeed = false;
+    if errors.iter().flatten().any(depends_on_others) {
+        let untried = records.iter().zip(&outcomes).rfind(|(_, outcome)| !outcome.is_settled());
+        // A repeated upsert changes nothing, so it may skip the triggers that new records run.
+        let probes = [accepted.filter(|_| !mapping.is_upsert()), untried.map(|(one, _)| &one.record)];
+        others_succeed = errors.contains(&None) || accepts_any(transaction, mapping, probes).await?;
+    }
+    if others_succeed {
+        // An outage may have ended between the failure and the success.
+        errors = try_parts(transaction, mapping, &parts, vec![RESTART.into()], may_be_due_to_row).await?;
+    }
+    commit_parts(transaction, mapping, &parts, errors, others_succeed, outcomes, store).await
+}
+
+/// Tries the records after [`try_parts`]. The next rollback to its savepoint removes their rows.
+async fn accepts_any(
+    transaction: &mut Transaction<'_>,
+    mapping: &Mapping,
+    records: [Option<&Record>; 2],
+) -> Result<bool, Error> {
+    let attempt = |cells| vec!["ROLLBACK TO part".into(), insert::statement(mapping, &[&Row { index: 0, cells }])];
+    let groups: Vec<_> = records.into_iter().filter_map(|record| mapping.cells(record?).ok()).map(attempt).collect();
+    Ok(!groups.is_empty() && transaction.pipeline(&groups, may_be_due_to_row).await?.contains(&None))
 }
 
 fn start_statements(transaction: &Transaction<'_>, lock_timeout: Duration) -> Vec<Statement> {
@@ -101,15 +134,14 @@ async fn commit_parts(
     mapping: &Mapping,
     parts: &[&[&Row]],
     errors: Vec<Option<ServerError>>,
+    others_succeed: bool,
     mut outcomes: Vec<RecordOutcome>,
     store: impl Fn(&[RecordOutcome]) -> Vec<Statement>,
 ) -> Result<Vec<RecordOutcome>, Error> {
     for (part, error) in parts.iter().zip(errors) {
-        outcomes[part[0].index] = match error {
-            None => continue,
-            Some(error) if is_due_to_lock(&error) => RecordOutcome::Unavailable(ROW_IS_LOCKED.to_owned()),
-            Some(error) => RecordOutcome::Rejected(reason(mapping, part[0], &error)),
-        };
+        if let Some(error) = error {
+            outcomes[part[0].index] = outcome_of(&error, reason(mapping, part[0], &error), others_succeed);
+        }
     }
     let mut statements = vec!["ROLLBACK TO part".into(), transaction.lock_timeout(LOCK_TIMEOUT)];
     statements.extend(store(&outcomes));
@@ -120,14 +152,15 @@ async fn commit_parts(
 /// Converts the selected unsettled records, and gives them the outcomes that apply if the database accepts all rows.
 fn new_rows(
     mapping: &Mapping,
-    batch: &[SinkRecord],
+    batch: &mut Batch<'_>,
     outcomes: &mut [RecordOutcome],
     mut select: impl FnMut(usize) -> bool,
 ) -> Vec<Row> {
-    let mut rows = Vec::with_capacity(batch.len());
+    let mut rows = Vec::with_capacity(batch.records.len());
     for (index, outcome) in outcomes.iter_mut().enumerate().filter(|(index, one)| !one.is_settled() && select(*index)) {
-        *outcome = match mapping.cells(&batch[index].record) {
-            Ok(cells) => {
+        *outcome = match checked_cells(mapping, batch.outputs, &batch.records[index].record) {
+            Ok((cells, discard)) => {
+                batch.discards.extend(discard.map(|cause| (index, cause)));
                 rows.push(Row { index, cells });
                 RecordOutcome::Delivered
             }
@@ -157,6 +190,9 @@ async fn try_parts(
 
 /// Adds the column, because PostgreSQL names only the parameter of an invalid value.
 fn reason(mapping: &Mapping, row: &Row, error: &ServerError) -> String {
+    if !is_due_to_row(error) {
+        return Failure::from(Error::Server(error.clone())).0;
+    }
     let column = error.parameter.and_then(|number| row.column_of_parameter(number.into()));
     column.map_or_else(|| error.to_string(), |column| format!("column {}: {error}", mapping.columns[column].sql_name))
 }

@@ -1,8 +1,8 @@
 //! Tests the settings of a sink or source on a connection of its own.
 
-use crate::Integration;
-use rollcall_connectors::{Context, mqtt::Client};
-use rollcall_resources::integration::{ConnectorError, ConnectorSettings, SinkTarget, SourceTarget};
+use crate::{Integration, findings::Finding, group_spools::GroupSpools};
+use rollcall_connectors::{Context, mqtt::Client, postgres::unused_outputs};
+use rollcall_resources::integration::{ConnectorError, ConnectorSettings, NamedOutputs, SinkTarget, SourceTarget};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
@@ -24,7 +24,11 @@ pub(super) fn context(node: &Integration, name: &str) -> Context {
     }
 }
 
-pub(super) async fn run(node: &Integration, name: &str, settings: ConnectorSettings) -> Result<(), ConnectorError> {
+pub(super) async fn run(
+    node: &Integration,
+    name: &str,
+    settings: ConnectorSettings,
+) -> Result<Vec<String>, ConnectorError> {
     let (context, settings) = (context(node, name), connection_owner(node, settings)?);
     let check = async {
         let began = Instant::now();
@@ -40,19 +44,32 @@ pub(super) async fn run(node: &Integration, name: &str, settings: ConnectorSetti
                 rollcall_connectors::source(&source.target, context.clone()).check().await
             }
         };
-        let Err(error) = result else { return Ok(()) };
+        let Err(error) = result else { return warnings(node, name, &settings).await };
         match exact_client(&settings, context).filter(|_| began.elapsed() < REFUSAL_TIME_MAX) {
             None => Err(error),
             Some((id, _)) if is_in_use(node, id) => Err(ConnectorError::new(format!(
                 "{error}. The client id {id} was not tested, because an enabled sink or source uses it"
             ))),
-            Some((_, client)) => client.check_exact_id().await,
+            Some((_, client)) => client.check_exact_id().await.map(|()| Vec::new()),
         }
     };
     timeout(TEST_TIMEOUT, check).await.unwrap_or_else(|_| {
         let seconds = TEST_TIMEOUT.as_secs();
         Err(ConnectorError::new(format!("no response within {seconds} s. Check the address and the TLS settings")))
     })
+}
+
+/// Returns what a PostgreSQL sink would discard of the stored rules' outputs, or else what it has just discarded.
+async fn warnings(node: &Integration, name: &str, settings: &ConnectorSettings) -> Result<Vec<String>, ConnectorError> {
+    let ConnectorSettings::Sink(sink) = settings else { return Ok(Vec::new()) };
+    let SinkTarget::Postgres(target) = &sink.target else { return Ok(Vec::new()) };
+    let outputs = NamedOutputs::of_sink(name, sink, &node.rules.load());
+    let unused = unused_outputs(target, context(node, name), &outputs).await?;
+    if unused.is_some() || !sink.enabled || node.sinks.load().get(name) != Some(sink) {
+        return Ok(Vec::from_iter(unused));
+    }
+    let recent = Finding::Discarded.current(name, &GroupSpools::of_all(node).await.unwrap_or_default());
+    Ok(Vec::from_iter(recent.map(|cause| format!("reported in the last minute: {cause}"))))
 }
 
 /// Returns the configured MQTT client id and its client, for a broker that accepts no other id.

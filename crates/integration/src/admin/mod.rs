@@ -49,7 +49,7 @@ impl IntegrationAdmin for Integration {
         &self,
         name: &str,
         settings: ConnectorSettings,
-    ) -> Result<Result<(), ConnectorError>, IntegrationError> {
+    ) -> Result<Result<Vec<String>, ConnectorError>, IntegrationError> {
         let _permit = self.connection_tests.try_acquire().map_err(|_| IntegrationError::TooManyTests)?;
         Ok(connection_test::run(self, name, settings).await)
     }

@@ -1,6 +1,6 @@
 //! Computes the status of a sink or source from the spools of the inbox groups.
 
-use crate::{Clock, Integration, group_spools::GroupSpools};
+use crate::{Clock, Integration, findings, group_spools::GroupSpools};
 use futures_util::future::join_all;
 use rollcall_inbox::{Health, SinkSpools, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
@@ -36,6 +36,7 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
         status.health = worse(status.health, spools.main.health);
     }
     status.oldest_pending_age_ms = longest(join_all(lags).await.into_iter().map(|lag| lag.ok().flatten()));
+    findings::add_to_status(&mut status, name, groups);
     status.is_full =
         status.spool_bytes >= status.spool_bytes_max || node.broker.exporter.is_full_for_any_key(name, sink);
     status

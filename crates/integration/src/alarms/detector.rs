@@ -132,6 +132,10 @@ impl SinkWatch {
             let text = format!("has {} dead letters; see `rollcall sinks dead-letters {name}`", status.dead);
             raise(AlarmKind::SinkDeadLetters, text);
         }
+        for problems in status.problems.chunk_by(|one, other| one.0 == other.0) {
+            let texts: Vec<_> = problems.iter().map(|(_, text)| text.as_str()).collect();
+            raise(problems[0].0, format!("reports that {}", texts.join(". Also, ")));
+        }
         let dropped = self.drops.observe(status.dropped_spool_full, now).map(|n| format!("has dropped {n} records"));
         let full = self.full.lasting(Duration::ZERO).map(|(_, text)| text);
         if let Some(text) = dropped.as_deref().or(full) {

@@ -38,6 +38,12 @@ pub(crate) async fn run(leader: &GroupLeader, name: &Arc<str>, sink: &CompiledSi
     }
 }
 
+/// Like [`is_loading`], for the leader's own group.
+pub(crate) fn is_group_loading(leader: &GroupLeader, name: &str, sink: &CompiledSink) -> bool {
+    let wanted = fingerprint(name, sink, &leader.node.rules.load_full());
+    leader.inspect(|spools| spools.initial_load(name) != wanted || spools.resyncs().has_sink(name))
+}
+
 /// Returns true if an initial load or a resync has more records to add.
 pub(crate) async fn is_loading(node: &Integration, name: &str, sink: &CompiledSink) -> Result<bool, IntegrationError> {
     let groups = node.replication.groups();

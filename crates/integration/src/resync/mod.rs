@@ -8,7 +8,6 @@ pub(crate) mod initial_load;
 mod page;
 mod resyncer;
 mod status_rules;
-pub(crate) mod status_table;
 pub(crate) mod triggers;
 
 pub(crate) use hold::ResyncHold;
@@ -26,7 +25,7 @@ use std::{
     sync::Arc,
 };
 
-fn status_topics() -> [&'static str; 2] {
+pub(crate) fn status_topics() -> [&'static str; 2] {
     [EventKind::Connected.topic(), EventKind::Disconnected.topic()]
 }
 

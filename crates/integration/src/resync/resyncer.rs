@@ -2,7 +2,6 @@
 
 use super::{eligible_sinks, page::StatusPage};
 use crate::{feed_records, group_spools::GroupSpools, leader::GroupLeader};
-use rollcall_broker::IfFull;
 use rollcall_inbox::{Export, RESYNC_FORMAT, Resync, ResyncAction, ResyncUpdate, Spool, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
 use rollcall_types::{FeedPosition, PartitionId};
@@ -152,7 +151,7 @@ impl Resyncer {
         let (mut exports, mut bytes, mut count) = (Vec::new(), 0, 0);
         for (client_id, last) in &page.found.clients {
             let record = feed_records::of_status(node, self.partition, client_id, last.as_deref());
-            let planned = record.and_then(|record| node.broker.exporter.plan(&record, None, IfFull::Overdraw));
+            let planned = record.and_then(|record| feed_records::plan(node, &record));
             let planned = planned.map_or_else(Vec::new, |planned| planned.exports);
             if bytes > bytes_max || planned.iter().any(|export| export.dropped.contains(&id)) {
                 break;

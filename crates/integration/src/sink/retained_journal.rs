@@ -9,7 +9,7 @@ use rollcall_types::EncodedRecord;
 use std::{collections::BTreeMap, io, sync::Arc};
 
 /// Separates the journal's spool from that of the key checkpoint. No sink name contains a slash.
-pub(crate) const JOURNAL_SUFFIX: &str = "/retained";
+const JOURNAL_SUFFIX: &str = "/retained";
 pub(super) const TOPICS_MAX: usize = 1 << 18;
 const PAIR_BYTES: usize = 16;
 const ENTRY_BYTES: usize = 256 << 10;

@@ -65,6 +65,7 @@ async fn test<K: ResourceKind>(
     integration::audit(call, AuditAction::TestConnection, &format!("{}/{name}", K::PATH), &endpoint).await?;
     let result = integration::run(call, call.deps.integration.test_connection(name, settings)).await?;
     let hint = warning.map(|warning| format!("; {}", warning.message)).unwrap_or_default();
-    let error = result.err().map(|error| format!("{error}{hint}"));
-    Ok(json(StatusCode::OK, &ConnectionTest { connected: error.is_none(), endpoint, error }))
+    let error = result.as_ref().err().map(|error| format!("{error}{hint}"));
+    let warnings = result.unwrap_or_default();
+    Ok(json(StatusCode::OK, &ConnectionTest { connected: error.is_none(), endpoint, error, warnings }))
 }

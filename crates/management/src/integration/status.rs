@@ -47,6 +47,9 @@ pub(crate) async fn sink(call: &Call<'_>, name: &str) -> Result<Response<Bytes>,
         spool_bytes_max: status.spool_bytes_max,
         spool_full: status.is_full,
         loading: status.is_loading,
+        incomplete_rows: status.incomplete_rows,
+        repaired_rows: status.repaired_rows,
+        problems: status.problems.into_iter().map(|(_, text)| text).collect(),
     };
     Ok(json(StatusCode::OK, &response))
 }

@@ -20,7 +20,8 @@ pub(crate) struct PartitionDirectory<'a> {
 }
 
 /// Returns false for ids that a tool or the broker generates. Each is used once, and would be a dead device forever.
-fn is_device(client_id: &ClientId) -> bool {
+#[must_use]
+pub fn is_device(client_id: &ClientId) -> bool {
     let is_random = |rest: &str| rest.len() == 24 && rest.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z'));
     !is_tool_client_id(client_id.as_str()) && !client_id.as_str().strip_prefix("auto-").is_some_and(is_random)
 }

@@ -2,6 +2,7 @@
 
 use super::{CompiledSink, CompiledSource, ConnectorError, DeadLetter, Health, SourceDeadLetter};
 use async_trait::async_trait;
+use rollcall_contracts::AlarmKind;
 use rollcall_types::{ClientId, MessageId, NodeId, Record};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::AddAssign, sync::Arc};
@@ -51,6 +52,11 @@ pub struct SinkStatus {
     pub is_loading: bool,
     /// `None` if nothing is pending, or if the age is unknown.
     pub oldest_pending_age_ms: Option<u64>,
+    /// The delivered records of which a value has reached no column.
+    pub incomplete_rows: u64,
+    pub repaired_rows: u64,
+    /// What is wrong with the target's data although records are delivered, each with the alarm that it raises.
+    pub problems: Vec<(AlarmKind, String)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -168,12 +174,12 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
     /// Sums what each member has counted since it started, for every stored rule.
     async fn rule_counts(&self) -> ClusterRuleCounts;
 
-    /// Connects from this node without sending or consuming a record. The inner result is that of the test.
+    /// Connects from this node without sending or consuming a record. The inner result has the test's warnings.
     async fn test_connection(
         &self,
         name: &str,
         settings: ConnectorSettings,
-    ) -> Result<Result<(), ConnectorError>, IntegrationError>;
+    ) -> Result<Result<Vec<String>, ConnectorError>, IntegrationError>;
 
     async fn blocking_records(&self, sink: &str) -> Result<Vec<BlockingRecord>, IntegrationError>;
 

@@ -5,6 +5,7 @@ mod bridged_payload;
 mod connector;
 mod credentials;
 pub(crate) mod kinds;
+mod outputs;
 mod provenance;
 mod record;
 mod record_fields;
@@ -31,6 +32,7 @@ pub use connector::{
     VIA_PROPERTY, transfer_timeout,
 };
 pub use credentials::{Secret, TlsSettings};
+pub use outputs::NamedOutputs;
 pub use provenance::{Elements, Provenance, RuleInput};
 pub use record::{
     DeadLetter, STAMP_BYTES_MAX, decode_deliverable, decode_record, edit_record, encode_record, encode_undeliverable,
@@ -40,7 +42,7 @@ pub use record_fields::RecordFields;
 pub use republish::{COPIES_PROPERTY, OUTDATED_PROPERTY};
 pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;
-pub use rollcall_rule_sql::{Iteration, RuleError};
+pub use rollcall_rule_sql::{Iteration, RuleError, is_built_in, parse_exact_json};
 pub use rule::{
     CompiledRule, DIALECT_NOT_NAMED, RuleDialect, RuleOutput, RuleSettings, RuleStatement, sinks_of_event,
     status_sinks_of,

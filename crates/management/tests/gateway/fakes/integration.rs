@@ -32,7 +32,7 @@ impl IntegrationAdmin for Unconfigured {
         &self,
         _: &str,
         _: ConnectorSettings,
-    ) -> Result<Result<(), ConnectorError>, IntegrationError> {
+    ) -> Result<Result<Vec<String>, ConnectorError>, IntegrationError> {
         Ok(Err(ConnectorError::new("connection refused")))
     }
 

@@ -51,8 +51,8 @@ pub struct PostgresSinkSettings {
     /// A column. A record with a lower value than the existing row does not update it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upsert_version: Option<String>,
-    /// The boolean column of a status table whose `upsert_key` is the client id. Online rows of clients that the cluster
-    /// does not know, as after a restore, are set offline.
+    /// The boolean column of a status table whose `upsert_key` is the client id. The table is then compared with the
+    /// client records, and repaired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub online_column: Option<String>,
     /// The columns with which a missing table is created.

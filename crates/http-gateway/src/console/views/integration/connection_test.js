@@ -23,5 +23,6 @@ export function ConnectionTest({ kind, values, toBody }) {
     <${ErrorNotice} error=${error} />
     <div role="status">
       ${result?.tested === current && html`<${Notice} tone=${result.connected ? "good" : "bad"}>${result.error ?? `Connected to ${result.endpoint}.`}<//>`}
+      ${result?.tested === current && result.warnings?.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
     </div>`;
 }
