@@ -22,7 +22,7 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 38] = [
+const PARTS: [(&str, &[&str]); 40] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("messages", &["simulate", "--fleet", "--seeds", "200", "--first", "SEED"]),
@@ -55,6 +55,8 @@ const PARTS: [(&str, &[&str]); 38] = [
     ("fleet-postgres-speed", &["fleet", "postgres-speed"]),
     ("fleet-postgres-logins", &["fleet", "postgres-logins"]),
     ("fleet-status-table", &["fleet", "status-table"]),
+    ("fleet-status-damage", &["fleet", "status-damage"]),
+    ("fleet-status-cost", &["fleet", "status-cost"]),
     ("fleet-apply", &["fleet", "apply"]),
     ("storm", &["storm"]),
     ("outages", &["outages"]),

@@ -104,12 +104,37 @@ pub(crate) enum Scenario {
         #[arg(long, default_value_t = 10_000)]
         devices: u32,
     },
+    /// Damage a status table at random while devices come and go, and check that it is repaired within a minute.
+    StatusDamage {
+        /// Number of devices.
+        #[arg(long, default_value_t = 10_000)]
+        devices: u32,
+        /// How often the table is damaged.
+        #[arg(long, default_value_t = 6)]
+        rounds: u32,
+        /// Seed of the damage; by default a new one.
+        #[arg(long)]
+        seed: Option<u32>,
+    },
+    /// Measure how long the comparison of a status table takes, and its load on the database.
+    StatusCost {
+        /// Number of client records.
+        #[arg(long, default_value_t = 1_000_000)]
+        records: u32,
+        /// Minimum number of rows. Those without a record are offline.
+        #[arg(long, default_value_t = 1_000_000)]
+        rows: u32,
+    },
     /// Apply the export of one cluster to an empty one, and check that it exports the same.
     Apply {
         /// Number of users.
         #[arg(long, default_value_t = 10_000)]
         users: u32,
     },
+}
+
+fn new_seed() -> u32 {
+    (plan::new_seed() % u64::from(u32::MAX)) as u32 + 1
 }
 
 pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
@@ -125,7 +150,7 @@ pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
             ("calls::", vec![("ROLLCALL_CALLS", calls), ("ROLLCALL_CALL_ROUNDS", rounds)])
         }
         Scenario::Alerts { devices, seed } => {
-            let seed = seed.unwrap_or_else(|| (plan::new_seed() % u64::from(u32::MAX)) as u32 + 1);
+            let seed = seed.unwrap_or_else(new_seed);
             (
                 "fleet::alerts::outages",
                 vec![
@@ -147,6 +172,17 @@ pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
         Scenario::PostgresLogins { devices } => ("postgres_logins::", vec![("ROLLCALL_FLEET_DEVICES", devices)]),
         Scenario::StatusTable { devices } => {
             ("postgres::status_table::fleet", vec![("ROLLCALL_FLEET_DEVICES", devices)])
+        }
+        Scenario::StatusDamage { devices, rounds, seed } => (
+            "status_table::damage::a_damaged",
+            vec![
+                ("ROLLCALL_FLEET_DEVICES", devices),
+                ("ROLLCALL_FLEET_ROUNDS", rounds),
+                ("ROLLCALL_FLEET_SEED", seed.unwrap_or_else(new_seed)),
+            ],
+        ),
+        Scenario::StatusCost { records, rows } => {
+            ("status_table::cost", vec![("ROLLCALL_FLEET_RECORDS", records), ("ROLLCALL_FLEET_ROWS", rows)])
         }
         Scenario::Apply { users } => ("manifests::round_trip", vec![("ROLLCALL_APPLY_USERS", users)]),
         Scenario::Logins { seconds } => ("fleet::login_overload", vec![("ROLLCALL_FLEET_OVERLOAD_S", seconds)]),

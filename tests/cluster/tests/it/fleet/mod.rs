@@ -1,7 +1,7 @@
 //! Fleets on clusters with default settings. The scenarios are small unless variables named `ROLLCALL_FLEET_…` scale
 //! them, as `cargo xtask fleet` does.
 
-mod alerts;
+pub(crate) mod alerts;
 pub(crate) mod bench;
 mod bench_tls;
 mod command;
@@ -9,7 +9,7 @@ mod login_overload;
 mod low_memory;
 mod node_loss;
 mod soak;
-mod usage;
+pub(crate) mod usage;
 
 use crate::common::{cli, outcome};
 use rollcall_test_cluster::{Cluster, Options, config::ADMIN};

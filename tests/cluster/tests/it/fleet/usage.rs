@@ -44,7 +44,7 @@ fn allocated_bytes(path: &Path) -> u64 {
 }
 
 /// Returns the CPU time that the running nodes have used together.
-pub(super) fn cpu_ms(cluster: &Cluster) -> u64 {
+pub(crate) fn cpu_ms(cluster: &Cluster) -> u64 {
     const TICK_MS: u64 = 10;
     let ticks = |process: u32| {
         let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap();

@@ -15,7 +15,7 @@ use std::{
 };
 
 /// Fits into a limit of 20 000 open files.
-const CONNECTIONS_MAX: usize = 15_000;
+pub(crate) const CONNECTIONS_MAX: usize = 15_000;
 const COUNT_LATENCY_MAX: Duration = Duration::from_millis(20);
 const THRESHOLD: Ms = 2_000;
 /// The requests of the console's pages.
@@ -30,7 +30,7 @@ const PAGES: [&str; 7] = [
 ];
 
 /// Connects the clients, and then disconnects them all at once.
-fn visit(cluster: &Cluster, prefix: &str, first: usize, count: usize) {
+pub(crate) fn visit(cluster: &Cluster, prefix: &str, first: usize, count: usize) {
     // A busy machine rejects a part of a burst, and each attempt must connect all clients.
     let inflight = count.div_ceil(30).max(4);
     let flags = format!("bench connect --inflight {inflight} --id-prefix {prefix} --id-start {first} --count {count}");

@@ -1,6 +1,6 @@
 //! The counts and alerts of fleets under faults and at scale.
 
-mod many_records;
+pub(crate) mod many_records;
 mod outages;
 mod recorder;
 mod silence;

@@ -5,10 +5,11 @@ mod publisher;
 mod rows;
 mod speed;
 mod status_table;
+mod values;
 
 use super::systems::{RECORD_BYTES_MAX, Stored, Target};
-use super::{proxy::Proxy, publishers};
-use rollcall_test_cluster::{Options, deadline};
+use super::{get, proxy::Proxy, publishers};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use rollcall_test_servers::{DATABASE, PASSWORD, Postgres, PostgresOptions, USERNAME};
 use serde_json::{Value, json};
 use std::{net::TcpListener, time::Duration};
@@ -46,6 +47,17 @@ fn await_result(server: &Postgres, sql: &str, expected: &str) {
         let result = server.try_query(sql)?;
         if result.trim_end() == expected { Ok(()) } else { Err(result) }
     });
+}
+
+/// Returns the alarm's message.
+#[track_caller]
+fn await_alarm(cluster: &Cluster, name: &str, sink: &str) -> String {
+    deadline::until(&format!("{sink} has the alarm {name}"), RECOVERY, || {
+        let listed = get(cluster, 0, "alarms");
+        let found =
+            listed["alarms"].as_array().unwrap().iter().find(|one| one["name"] == name && one["subject"] == sink);
+        found.map(|alarm| alarm["message"].to_string()).ok_or_else(|| listed.to_string())
+    })
 }
 
 /// The target of the conformance suite.

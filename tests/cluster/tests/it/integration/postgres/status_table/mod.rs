@@ -1,18 +1,26 @@
 //! The table of `rollcall sinks status-table` equals the status query.
 
 mod command;
+mod cost;
+mod damage;
 mod fleet;
 
 use super::RECOVERY;
-use crate::common::json_of;
-use rollcall_test_cluster::{Cluster, config::ADMIN, deadline, http};
-use rollcall_test_servers::Postgres;
+use crate::{common::json_of, integration::status::run};
+use rollcall_test_cluster::{Cluster, config::ADMIN, deadline, formats::await_format_8, http};
+use rollcall_test_servers::{DATABASE, PASSWORD, Postgres, USERNAME};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const ROWS: &str = "\
 SELECT json_build_array(client_id, json_build_array(online, (extract(epoch FROM since) * 1000)::bigint, reason)) \
 FROM device_status";
+
+fn create_table(cluster: &Cluster, server: &Postgres) {
+    await_format_8(cluster);
+    let url = format!("postgres://{USERNAME}:{PASSWORD}@{}/{DATABASE}", server.address());
+    run(cluster, 0, &["sinks", "status-table", &url]);
+}
 
 /// Compares every column with the list of clients, and `online` also with the status query. Returns the online ids.
 fn compare(cluster: &Cluster, server: &Postgres) -> Result<Vec<String>, String> {
