@@ -3,7 +3,7 @@
 use crate::backoff::Backoff;
 use rollcall_contracts::wall_clock;
 use rollcall_raft::Replication;
-use rollcall_resources::integration::{decode_record, record_stamp};
+use rollcall_resources::integration::{SourceDeadLetter, decode_record, record_stamp};
 use rollcall_types::{ClusterTime, EncodedRecord};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -70,11 +70,19 @@ pub(crate) struct RecordAges {
 impl RecordAges {
     /// Returns `None` if the record cannot be decoded.
     pub(crate) fn age_ms(&self, record: &EncodedRecord) -> Option<u64> {
+        self.age_or(record, || Some(decode_record(record)?.id.time().unix_ms()))
+    }
+
+    pub(crate) fn source_letter_age_ms(&self, letter: &EncodedRecord) -> Option<u64> {
+        self.age_or(letter, || Some(SourceDeadLetter::decode(letter)?.failed_at_ms))
+    }
+
+    fn age_or(&self, record: &EncodedRecord, unix_ms: impl FnOnce() -> Option<u64>) -> Option<u64> {
         Some(match record_stamp(record) {
             // A stored record always precedes the reading.
             Some(at) => self.cluster.since(at.plus_ms(FOLLOWER_DELAY_MS)).max(1),
             // Before format 9, a record has only the wall-clock time of its node.
-            None => self.unix_ms.saturating_sub(decode_record(record)?.id.time().unix_ms()),
+            None => self.unix_ms.saturating_sub(unix_ms()?),
         })
     }
 

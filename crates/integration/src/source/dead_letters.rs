@@ -1,11 +1,13 @@
 //! Stores the dead letters of a source, and reads those that an operator has queued for a retry.
 
 use crate::leader::{GroupLeader, RETRY_DELAY};
-use crate::shared::CHECK_INTERVAL;
+use crate::{Clock, shared::CHECK_INTERVAL};
 use async_trait::async_trait;
-use rollcall_contracts::{Loss, LossReason, LossSubject, wall_clock};
+use rollcall_contracts::{InboxLog as _, Loss, LossReason, LossSubject};
 use rollcall_inbox::{Advance, SpoolChange, SpoolId};
-use rollcall_resources::integration::{CompiledSource, ConnectorError, Source, SourceDeadLetter, SourceRecord};
+use rollcall_resources::integration::{
+    CompiledSource, ConnectorError, Source, SourceDeadLetter, SourceRecord, stamp_record,
+};
 use rollcall_types::EncodedRecord;
 use std::sync::Arc;
 use tokio::time::sleep;
@@ -15,7 +17,14 @@ const DEAD_LETTERS_FORMAT: u8 = 8;
 const BATCH_BYTES: usize = 256 << 10;
 
 /// Returns once each letter is stored, or counted for lack of space. Retried letters already had their space.
-pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>, is_retry: bool) {
+pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, mut letters: Vec<EncodedRecord>, is_retry: bool) {
+    if let Some(now) = leader.node.replication.inboxes().record_time() {
+        letters.iter_mut().for_each(|letter| stamp_record(letter, now));
+    }
+    append(leader, source, letters, is_retry).await;
+}
+
+async fn append(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>, is_retry: bool) {
     if !is_retry && !leader.node.replication.groups().can_write_format(DEAD_LETTERS_FORMAT) {
         let loss = Loss::new(LossReason::SourceDropped, LossSubject::Source(source.clone()));
         leader.node.broker.losses.record(loss, letters.len() as u64);
@@ -98,9 +107,10 @@ impl Source for RetryQueue {
         let to = letters.iter().fold(start, |position, letter| position.after(letter));
         self.unacknowledged =
             Some(Advance { spool: id, number: spool.number, from: spool.head, to, moved: Vec::new() });
-        let mut records = Vec::new();
+        let (mut records, ages) = (Vec::new(), Clock::of(&self.leader.node.replication).ages());
         for letter in letters {
-            match SourceDeadLetter::retry(letter, wall_clock().unix_ms()) {
+            let age_ms = ages.source_letter_age_ms(&letter).unwrap_or(0);
+            match SourceDeadLetter::retry(letter, age_ms) {
                 Ok(record) => records.push(record),
                 Err(letter) => self.kept.push(letter),
             }
@@ -113,7 +123,7 @@ impl Source for RetryQueue {
     }
 
     async fn acknowledge(&mut self) -> Result<(), ConnectorError> {
-        store(&self.leader, &self.source, std::mem::take(&mut self.kept), true).await;
+        append(&self.leader, &self.source, std::mem::take(&mut self.kept), true).await;
         if let Some(advance) = self.unacknowledged.take() {
             self.leader.change(SpoolChange::Advance(advance)).await;
         }

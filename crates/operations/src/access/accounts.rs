@@ -17,7 +17,7 @@ use std::{
     collections::BTreeSet,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicI64, AtomicU64, Ordering},
     },
 };
 use tokio::sync::watch;
@@ -33,6 +33,7 @@ pub struct ReplicatedAccounts {
     /// The revision of the access settings from which the policies were last compiled, or 0 before the first
     /// compilation.
     revision: AtomicU64,
+    wall_clock_offset_ms: AtomicI64,
     /// The revision against which this node's connections and sessions were last checked.
     enforced: watch::Sender<Option<u64>>,
     /// Identifies the policies for which a warning about the Mosquitto variables `%u` and `%c` was logged. The set
@@ -49,6 +50,7 @@ impl ReplicatedAccounts {
             compiled_policies: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
             block_rules: ArcSwap::default(),
             revision: AtomicU64::new(0),
+            wall_clock_offset_ms: AtomicI64::new(0),
             enforced: watch::Sender::default(),
             warned_policies: Mutex::default(),
         };
@@ -63,7 +65,15 @@ impl ReplicatedAccounts {
         let applied = self.replication.groups().cluster().replica().read();
         // The revision of a bootstrapped cluster is never 0.
         let revision = if applied.state.settings().is_some() { applied.state.permissions_revision() } else { 0 };
-        if revision == self.revision.load(Ordering::SeqCst) {
+        let is_current = revision == self.revision.load(Ordering::SeqCst);
+        // Before format 9, the deadlines move with the wall clock.
+        let offset_ms = applied.state.real_time().offset_ms();
+        if self.wall_clock_offset_ms.swap(offset_ms, Ordering::SeqCst) != offset_ms || !is_current {
+            let rules = applied.state.access().block_rules().values();
+            let rules = CompiledBlockRules::with_deadlines(rules, |rule| applied.state.deadline(rule.end()));
+            self.block_rules.store(Arc::new(rules));
+        }
+        if is_current {
             return;
         }
         let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
@@ -78,9 +88,6 @@ impl ReplicatedAccounts {
             }
         }
         self.compiled_policies.store(Arc::new(compiled));
-        let rules = applied.state.access().block_rules().values();
-        let rules = CompiledBlockRules::with_deadlines(rules, |rule| applied.state.deadline(rule.end()));
-        self.block_rules.store(Arc::new(rules));
         self.revision.store(revision, Ordering::SeqCst);
     }
 

@@ -2,6 +2,7 @@
 
 pub mod age;
 pub mod create;
+mod end_times;
 mod in_transit;
 mod integrations;
 pub(crate) mod restore;

@@ -10,7 +10,7 @@
 //!
 //! Uploading the same file again resumes an aborted restore.
 
-use crate::backup::{integrations, warnings};
+use crate::backup::{end_times, integrations, warnings};
 use bytes::Bytes;
 use rand::Rng as _;
 use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader};
@@ -87,7 +87,7 @@ impl RestoreJob {
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
         let (cluster_offset_ms, steps) = decode_blocking(move || {
-            account_steps(head.id, &state).map(|(offset, steps)| (offset, Vec::from_iter(steps)))
+            account_steps(head.id, &state, end_times::correct).map(|(offset, steps)| (offset, Vec::from_iter(steps)))
         })
         .await?;
         self.wait_for_format(steps.iter().map(RestoreStep::format_version).max().unwrap_or_default()).await?;

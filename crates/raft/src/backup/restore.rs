@@ -95,9 +95,12 @@ enum PartitionItem {
 pub fn account_steps(
     backup: BackupId,
     state: &[u8],
+    adjust: fn(&ClusterState, &mut RestoredItem),
 ) -> Result<(i64, impl Iterator<Item = RestoreStep> + Send + use<>), String> {
     let state = ClusterState::decode(state).map_err(|e| e.to_string())?;
-    Ok((state.real_time().offset_ms(), split_into_steps(backup, state.into_restore_items())))
+    let mut items: Vec<_> = state.clone().into_restore_items().collect();
+    items.iter_mut().for_each(|item| adjust(&state, item));
+    Ok((state.real_time().offset_ms(), split_into_steps(backup, items.into_iter())))
 }
 
 fn split_into_steps(
@@ -192,10 +195,11 @@ mod tests {
         let (_, parts, _) = partition_parts(BACKUP, &empty().encode().unwrap(), Default::default()).unwrap();
         let lasts: Vec<bool> = parts.map(|part| part.last).collect();
         assert_eq!(lasts, [false, true]);
-        let (_, mut steps) = account_steps(BACKUP, &ClusterState::default().encode().unwrap()).unwrap();
+        let (_, mut steps) = account_steps(BACKUP, &ClusterState::default().encode().unwrap(), |_, _| {}).unwrap();
         assert_eq!(steps.next(), None);
         assert!(
-            partition_parts(BACKUP, b"", RestoreClocks::default()).is_err() && account_steps(BACKUP, b"\x7f").is_err()
+            partition_parts(BACKUP, b"", RestoreClocks::default()).is_err()
+                && account_steps(BACKUP, b"\x7f", |_, _| {}).is_err()
         );
     }
 

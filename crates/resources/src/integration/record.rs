@@ -34,7 +34,7 @@ pub fn record_stamp(encoded: &EncodedRecord) -> Option<ClusterTime> {
     split_stamp(encoded).0
 }
 
-fn split_stamp(encoded: &EncodedRecord) -> (Option<ClusterTime>, &[u8]) {
+pub(super) fn split_stamp(encoded: &EncodedRecord) -> (Option<ClusterTime>, &[u8]) {
     let stamped = encoded.0.strip_prefix(&[STAMP_TAG]).and_then(|rest| postcard::take_from_bytes(rest).ok());
     stamped.map_or((None, &encoded.0), |(at, rest)| (Some(at), rest))
 }

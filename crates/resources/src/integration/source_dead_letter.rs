@@ -1,7 +1,10 @@
 //! The dead letters of sources. The types are stored, so add no fields, and add enum variants only at the end.
 
-use super::SourceRecord;
-use rollcall_types::{EncodedRecord, RetainedVersion};
+use super::{
+    SourceRecord,
+    record::{record_stamp, split_stamp, stamp_record},
+};
+use rollcall_types::{ClusterTime, EncodedRecord, RetainedVersion};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -14,6 +17,8 @@ const TRUNCATED_BYTES: usize = 4 << 10;
 enum Stored<'a> {
     Letter(Cow<'a, SourceDeadLetter>),
     Retained(Cow<'a, SourceDeadLetter>, RetainedVersion),
+    /// Precedes one of the others since format 9; see [`stamp_record`].
+    Stamp(ClusterTime),
 }
 
 /// A record that a source could not publish, as the external system sent it.
@@ -54,23 +59,28 @@ impl SourceDeadLetter {
 
     #[must_use]
     pub fn decode(encoded: &EncodedRecord) -> Option<Self> {
-        let (mut letter, version) = match postcard::from_bytes::<Stored<'_>>(&encoded.0).ok()? {
+        let (mut letter, version) = match postcard::from_bytes::<Stored<'_>>(split_stamp(encoded).1).ok()? {
             Stored::Letter(letter) => (letter.into_owned(), None),
             Stored::Retained(letter, version) => (letter.into_owned(), Some(version)),
+            Stored::Stamp(_) => return None,
         };
         letter.record.retained_version = version;
         Some(letter)
     }
 
     /// Returns the record to publish again, with its remaining lifetime, or the dead letter to keep instead.
-    pub fn retry(encoded: EncodedRecord, now_ms: u64) -> Result<SourceRecord, EncodedRecord> {
+    pub fn retry(encoded: EncodedRecord, age_ms: u64) -> Result<SourceRecord, EncodedRecord> {
         let Some(mut letter) = Self::decode(&encoded).filter(|letter| !letter.is_truncated) else {
             return Err(encoded);
         };
-        let waited_s = u32::try_from(now_ms.saturating_sub(letter.failed_at_ms) / 1_000).unwrap_or(u32::MAX);
+        let waited_s = u32::try_from(age_ms / 1_000).unwrap_or(u32::MAX);
         let remaining_s = letter.record.properties.expiry_s.map(|expiry_s| expiry_s.saturating_sub(waited_s));
         if remaining_s == Some(0) {
-            return Err(SourceDeadLetter { reason: "the message has expired".to_owned(), ..letter }.encode());
+            let mut kept = SourceDeadLetter { reason: "the message has expired".to_owned(), ..letter }.encode();
+            if let Some(at) = record_stamp(&encoded) {
+                stamp_record(&mut kept, at);
+            }
+            return Err(kept);
         }
         letter.record.properties.expiry_s = remaining_s;
         Ok(letter.record)

@@ -200,12 +200,15 @@ fn a_retained_dead_letter_keeps_its_version() {
     letter.record.retained_version = Some(RetainedVersion { generation: 300, position: 2 });
     let encoded = letter.clone().encode();
     assert_eq!(stored_in(8, "retained-source-dead-letter", &[("dead letter", encoded.0.clone())])[0], encoded.0);
-    assert_eq!(SourceDeadLetter::retry(encoded, 1_000).unwrap(), letter.record);
+    assert_eq!(SourceDeadLetter::retry(encoded, 0).unwrap(), letter.record);
 }
 
 #[test]
 fn a_source_retries_neither_an_expired_nor_a_truncated_record() {
-    let retry = |now_ms| SourceDeadLetter::retry(source_letter(vec![1]).encode(), now_ms);
+    let mut stamped = source_letter(vec![1]).encode();
+    stamp_record(&mut stamped, ClusterTime(1_000));
+    let retry = |now_ms: u64| SourceDeadLetter::retry(stamped.clone(), now_ms - 1_000);
+    assert_eq!(record_stamp(&retry(61_000).unwrap_err()), Some(ClusterTime(1_000)));
     assert_eq!(retry(21_000).unwrap().properties.expiry_s, Some(40));
     assert!(SourceDeadLetter::decode(&retry(61_000).unwrap_err()).unwrap().reason.contains("expired"));
     let mut huge = source_letter(vec![0; 1 << 16]);

@@ -156,6 +156,7 @@ fn a_rolling_upgrade_loses_nothing_acknowledged() {
         None => &[(None, false)],
     };
     let had_format_7 = format_gate::has_format_7(&cluster);
+    let had_format_8 = format_gate::has_format_8(&cluster);
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.addresses).collect();
     let load = Load::new(&addresses, cluster.offline_within());
     let mut kept = Kept { step: 0, retained: BTreeMap::new() };
@@ -176,7 +177,10 @@ fn a_rolling_upgrade_loses_nothing_acknowledged() {
                 running.still_goes_on();
                 let is_mixed = before.is_some() && place + 1 < cluster.nodes.len();
                 if program.is_none() && (is_mixed || *keep_way_back) {
-                    format_gate::assert_format_8_refused(&cluster, place);
+                    format_gate::assert_format_9_refused(&cluster, place);
+                    if !had_format_8 {
+                        format_gate::assert_format_8_refused(&cluster, place);
+                    }
                     if !had_format_7 {
                         format_gate::assert_refused(&cluster, place);
                     }

@@ -1,4 +1,4 @@
-//! Checks of the features that need stored format 7 or 8, for the scenarios in which a cluster adopts it.
+//! Checks of the features that need stored format 7, 8 or 9, for the scenarios in which a cluster adopts it.
 
 use super::client::{Client, reading};
 use super::{HOT, IMPLEMENTATION_SPECIFIC_ERROR, add_subscription, api, assert_error, await_format_7, put_rule};
@@ -38,6 +38,23 @@ pub(crate) fn assert_format_8_refused(cluster: &Cluster, place: usize) {
     assert_error(&put_user_limits(cluster, place), 409, HINT);
 }
 
+/// Returns true if the cluster's release has format 8.
+pub(crate) fn has_format_8(cluster: &Cluster) -> bool {
+    let is_known = api(cluster, 0, "GET", "user-limits", &Value::Null).status == 200;
+    if is_known {
+        rollcall_test_cluster::formats::await_format_8(cluster);
+    }
+    is_known
+}
+
+fn put_keyless_identity(cluster: &Cluster, place: usize) -> Response {
+    api(cluster, place, "PUT", "device-identities/gate-keyless", &json!({"keyless": true}))
+}
+
+pub(crate) fn assert_format_9_refused(cluster: &Cluster, place: usize) {
+    assert_error(&put_keyless_identity(cluster, place), 409, HINT);
+}
+
 /// Asserts that this node refuses each feature of format 7 and explains why.
 pub(crate) fn assert_refused(cluster: &Cluster, place: usize) {
     let mut client = Client::persistent(cluster, place, "gate-refused");
@@ -60,10 +77,12 @@ pub(crate) fn assert_available(cluster: &Cluster) {
     for (path, rule) in rules() {
         put_rule(cluster, path, &rule);
     }
-    deadline::until("format 8 is adopted", super::WITHIN, || {
-        let response = put_user_limits(cluster, 0);
-        if matches!(response.status, 200 | 201) { Ok(()) } else { Err(response.text()) }
-    });
+    for put in [put_user_limits, put_keyless_identity] {
+        deadline::until("formats 8 and 9 are adopted", super::WITHIN, || {
+            let response = put(cluster, 0);
+            if matches!(response.status, 200 | 201) { Ok(()) } else { Err(response.text()) }
+        });
+    }
     put_rule(cluster, "device-identities/gate", &json!({}));
     let mut automatic = Client::clean(cluster, 0, "gate-auto");
     let mut conditional = Client::persistent(cluster, 1, "gate-conditional").subscribed("gate/data", 1, &[HOT]);
