@@ -274,9 +274,7 @@ impl Connector {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
         }
         let fresh = UnattachedClaim::new(&*self.store, client_id.clone(), granted.epoch, discard);
-        if has_identity {
-            self.authorizer.confirm_identity((&client_id, granted.epoch), &account, rejection).await?;
-        }
+        self.authorizer.confirm_identity((&client_id, granted.epoch), &account, has_identity, rejection).await?;
         let began = granted.session.filter(|_| self.inboxes.bootstrapped_log().is_some());
         if began.is_some_and(|began| began != granted.epoch)
             && self.admission.last_deletion(&account.username).is_some()

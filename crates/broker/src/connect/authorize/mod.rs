@@ -165,11 +165,16 @@ impl ConnectAuthorizer {
         &self,
         (client_id, claim): (&ClientId, Epoch),
         account: &Account,
+        had_identity: bool,
         rejection: &RejectionReason,
     ) -> Result<(), ConnectRefusal> {
         let Some(identities) = &self.identities else { return Ok(()) };
-        let identity =
-            identities.get_after_claim(client_id, claim).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
+        let identity = match had_identity {
+            true => identities.get_after_claim(client_id, claim).await,
+            // Finds an identity that was created while the login waited, without delaying every CONNACK for a replica.
+            false => identities.get_before_claim(client_id).await,
+        };
+        let identity = identity.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
         if account.device_properties.is_some() && !identity.as_ref().is_some_and(|identity| identity.enabled) {
             rejection.set("the device identity was disabled or deleted during the login");
             return Err(ConnectRefusal::BadCredentials);
