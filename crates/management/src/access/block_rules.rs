@@ -9,7 +9,7 @@ use crate::{
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
-use rollcall_cluster::{BlockRule, CompiledBlockRules, ManagedChange};
+use rollcall_cluster::{BlockRule, ClusterState, CompiledBlockRules, EndTime, ManagedChange};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_types::WallTime;
 
@@ -17,15 +17,20 @@ const BODY_ERROR: &str = "the body must be {\"kind\":\"client_id|username|addres
 /// Maximum lifetime of a block rule or token that is set with `expires_in_s`.
 const EXPIRES_IN_S_MAX: u64 = 10 * 366 * 24 * 3_600;
 
-fn view(rule: &BlockRule) -> api::BlockRule {
+fn view(state: &ClusterState, rule: &BlockRule) -> api::BlockRule {
     api::BlockRule {
         name: rule.name.clone(),
         kind: rule.kind.into(),
         include: rule.include.clone(),
         excludes: rule.excludes.clone(),
-        expires_at: rule.expires_at.map(WallTime::unix_ms),
+        expires_at: shown_end(state, rule.end()),
         remark: rule.remark.clone(),
     }
+}
+
+/// Returns an end by today's wall clock, so that a response can be sent back after that clock has jumped.
+pub(crate) fn shown_end(state: &ClusterState, end: Option<EndTime>) -> Option<u64> {
+    Some(state.deadline(end)?.shifted(state.real_time().offset_ms()).0)
 }
 
 /// Returns the expiry time for an absolute `at` or a relative `in_s`, or `None` if neither is set.
@@ -55,7 +60,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
     let block_rules = call.read_state(|state| {
         let rules = state.access().block_rules().values();
-        rules.filter(|rule| !state.has_ended(rule.end(), now)).map(view).collect()
+        rules.filter(|rule| !state.has_ended(rule.end(), now)).map(|rule| view(state, rule)).collect()
     })?;
     Ok(json(StatusCode::OK, &api::BlockRules { block_rules }))
 }
@@ -82,7 +87,7 @@ fn object_response(
         state.access().block_rules().get(name).filter(|rule| !state.has_ended(rule.end(), now)).cloned()
     })?;
     let rule = found.ok_or(Problem::NO_SUCH_BLOCK_RULE)?;
-    Ok(condition::json_with_etag(request, status, rule.tag(), &view(&rule)))
+    Ok(condition::json_with_etag(request, status, rule.tag(), &call.read_state(|state| view(state, &rule))?))
 }
 
 /// Creates or replaces a block rule.

@@ -1,22 +1,27 @@
 //! Endpoints for management API tokens. A token's secret is returned only once, when the token is created.
 
-use crate::{access::block_rules::resolve_expiry, call::Call, condition, json_body::body};
+use crate::{
+    access::block_rules::{resolve_expiry, shown_end},
+    call::Call,
+    condition,
+    json_body::body,
+};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
-use rollcall_cluster::{ApiToken, Condition, ManagedChange, TOKEN_REMARK_BYTES_MAX};
+use rollcall_cluster::{ApiToken, ClusterState, Condition, ManagedChange, TOKEN_REMARK_BYTES_MAX};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 
 const BODY_ERROR: &str = "the body must be {\"role\":\"viewer|operator|admin\",\"expires_in_s\":3600,\"remark\":\"…\"}; role is required; expires_at (Unix time in milliseconds) may replace expires_in_s";
 
-fn view(token: &ApiToken) -> api::Token {
+fn view(state: &ClusterState, token: &ApiToken) -> api::Token {
     api::Token {
         id: token.id.clone(),
         role: token.role.into(),
         remark: token.remark.clone(),
         created_by: token.created_by.clone(),
         created_at: token.created_at.unix_ms(),
-        expires_at: token.expires_at.map(|at| at.unix_ms()),
+        expires_at: shown_end(state, token.end()),
     }
 }
 
@@ -30,7 +35,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();
     let tokens = call.read_state(|state| {
         let tokens = state.access().tokens().values();
-        tokens.filter(|token| !state.has_ended(token.end(), now)).map(view).collect()
+        tokens.filter(|token| !state.has_ended(token.end(), now)).map(|token| view(state, token)).collect()
     })?;
     Ok(json(StatusCode::OK, &api::Tokens { tokens }))
 }
@@ -48,7 +53,7 @@ pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Respon
         state.access().tokens().get(id).filter(|token| !state.has_ended(token.end(), now)).cloned()
     })?;
     let token = found.ok_or(Problem::NO_SUCH_TOKEN)?;
-    Ok(condition::json_with_etag(request, StatusCode::OK, token.tag(), &view(&token)))
+    Ok(condition::json_with_etag(request, StatusCode::OK, token.tag(), &call.read_state(|state| view(state, &token))?))
 }
 
 /// Creates an API token. Its secret is returned only in this response.
@@ -77,7 +82,7 @@ pub(crate) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Resp
         created_at: call.deps.access.wall_time(),
         expires_at,
     };
-    let shown = view(&token);
+    let shown = call.read_state(|state| view(state, &token))?;
     call.submit_change(Condition::Absent, ManagedChange::AddToken(Box::new(token))).await?;
     Ok(json(StatusCode::CREATED, &api::Issued { token: issued.plaintext, shown }))
 }

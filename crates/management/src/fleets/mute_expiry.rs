@@ -1,6 +1,9 @@
 //! The end times of mutes. An expired mute is deleted by the next write that it could block, so no timer is needed.
 
-use crate::{access::block_rules::resolve_expiry, call::Call};
+use crate::{
+    access::block_rules::{resolve_expiry, shown_end},
+    call::Call,
+};
 use rollcall_cluster::{Condition, EndTime, ManagedChange, ResourceBatch, ResourceChange, ResourceKey};
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_resources::{AlertMuteKind, ResourceKind as _};
@@ -21,8 +24,19 @@ pub(crate) fn resolve(call: &Call<'_>, body: &mut Value) -> Result<(), Problem> 
     Ok(())
 }
 
+fn end_of(mute: &Map<String, Value>, tag: u64) -> Option<EndTime> {
+    mute.get(EXPIRES_AT).and_then(Value::as_u64).map(|at| EndTime { at: WallTime::from_unix_ms(at), tag })
+}
+
+pub(crate) fn show_end(call: &Call<'_>, mute: &mut Map<String, Value>, tag: u64) {
+    let end = end_of(mute, tag);
+    if let Ok(Some(at)) = call.read_state(|state| shown_end(state, end)) {
+        mute.insert(EXPIRES_AT.to_owned(), at.into());
+    }
+}
+
 pub(crate) fn is_expired(call: &Call<'_>, mute: &Map<String, Value>, tag: u64) -> bool {
-    let end = mute.get(EXPIRES_AT).and_then(Value::as_u64).map(|at| EndTime { at: WallTime::from_unix_ms(at), tag });
+    let end = end_of(mute, tag);
     let now = call.deps.access.now();
     call.read_state(|state| state.has_ended(end, now)).unwrap_or(false)
 }

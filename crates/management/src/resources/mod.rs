@@ -89,9 +89,12 @@ async fn handle(
     let failed = |error| DetailedProblem::of(error, kind, name.unwrap_or_default());
     let is_mute = kind.path == AlertMuteKind::PATH;
     let Some(name) = name else {
-        let all = operations.list().map_err(failed)?.into_iter();
-        let current = all.filter(|view| !(is_mute && mute_expiry::is_expired(call, &view.body.fields, view.tag)));
-        let items = current.map(|view| view.body).collect();
+        let mut all = operations.list().map_err(failed)?;
+        if is_mute {
+            all.retain(|view| !mute_expiry::is_expired(call, &view.body.fields, view.tag));
+            all.iter_mut().for_each(|view| mute_expiry::show_end(call, &mut view.body.fields, view.tag));
+        }
+        let items = all.into_iter().map(|view| view.body).collect();
         return Ok(json(StatusCode::OK, &Resources { items }));
     };
     let (status, mut resource) = match *method {
@@ -128,6 +131,7 @@ async fn handle(
     if kind.path == FleetKind::PATH {
         resource.body.warnings.extend(fleets::warnings::of_fleet(call, name).await);
     } else if is_mute {
+        mute_expiry::show_end(call, &mut resource.body.fields, resource.tag);
         let warning = fleets::warnings::of_mute(call, &resource.body.fields).await;
         resource.body.warnings.extend(warning);
     }

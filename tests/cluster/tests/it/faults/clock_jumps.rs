@@ -82,7 +82,9 @@ fn mutes_blocks_tokens_spooled_messages_and_the_history_ignore_jumps() {
     assert!(remaining_s > Some(500), "{remaining_s:?}");
     car.disconnect().unwrap();
     await_alert(&cluster, "car", true);
-    assert_eq!(status_of(&cluster, "block-rules/b"), 200);
+    for path in ["block-rules/b", "alert-mutes/m"] {
+        put(path, write(&cluster, "GET", path, Value::Null));
+    }
     let bearer = format!("Bearer {}", token["token"].as_str().unwrap());
     let history = call_as(&cluster, (0, &bearer), "GET", "messages", &[], &Value::Null).text();
     assert!(history.contains("reading"), "{history}");
