@@ -9,9 +9,11 @@ use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_api_model as api;
 use rollcall_cluster::{AclClaim, Action, CredentialRules, Role};
-use rollcall_contracts::{Account, AccountOrigin, PermissionRequest, Role as AccountRole};
+use rollcall_contracts::{
+    Account, AccountOrigin, ClientIdDenial, Explanation, PermissionRequest, Role as AccountRole, StatusError,
+};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_types::{QoS, check_topic_filter, check_topic_name};
+use rollcall_types::{ClientId, QoS, check_topic_filter, check_topic_name};
 use std::{net::Ipv4Addr, sync::Arc};
 
 const BODY_ERROR: &str = "the body must be {\"action\":\"connect|pub|sub\",\"topic\":…,\"client_id\":…,\"username\":…,\"role\":…,\"ip\":…,\"qos\":0,\"retain\":false,\"superuser\":false,\"certificate\":{\"common_name\":…},\"acl\":[…]}; pub and sub require topic and client_id";
@@ -71,7 +73,13 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         payload_bytes: 0,
         source: given.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
-    let explanation = call.deps.admission.explain(&account, &asked);
+    let mut explanation = call.deps.admission.explain(&account, &asked);
+    if action == Action::Connect
+        && explanation.allowed
+        && let Some(Ok(client_id)) = asked.client_id.map(ClientId::new)
+    {
+        explanation = explain_client_id(call, account, stored.is_some(), &client_id).await?.unwrap_or(explanation);
+    }
     let explained = api::Explained {
         allowed: explanation.allowed,
         decided_by: explanation.decided_by.to_owned(),
@@ -79,6 +87,25 @@ pub(crate) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Re
         stored_user: stored.is_some(),
     };
     Ok(json(StatusCode::OK, &explained))
+}
+
+/// Returns why the user cannot take the client id now. The request has no credentials, so a name without a stored user
+/// counts as having the token of an identity with keys.
+async fn explain_client_id(
+    call: &Call<'_>,
+    account: Account,
+    is_stored: bool,
+    client_id: &ClientId,
+) -> Result<Option<Explanation>, Problem> {
+    let usage = call.in_runtime(call.deps.identities.usage(client_id)).await.map_err(|_| StatusError::NoQuorum)?;
+    let own_identity = usage.identity.as_ref().filter(|identity| identity.has_keys() && !is_stored);
+    let account = Account { device_properties: own_identity.map(|identity| identity.properties.clone()), ..account };
+    let decided_by = match call.deps.admission.client_id_rules().check(&account, &usage) {
+        Ok(()) => return Ok(None),
+        Err(ClientIdDenial::Disabled | ClientIdDenial::Reserved) => "device_identity",
+        Err(ClientIdDenial::OtherUser) => "client_id_binding",
+    };
+    Ok(Some(Explanation { allowed: false, decided_by, rule: None }))
 }
 
 fn account_role(role: Role) -> AccountRole {

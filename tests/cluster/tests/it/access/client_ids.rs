@@ -58,6 +58,12 @@ fn http_accepts_the_same_client_ids_as_connect_on_every_node() {
                 let got = status(&cluster, node, OTHER, method, &format!("{path}?client_id={id}"));
                 assert_eq!(got, if is_usable { 200 } else { 403 }, "{path} as {id} on node {node}");
             }
+            let request = json!({"action": "connect", "username": OTHER.0, "client_id": id});
+            assert_eq!(
+                json_of(&api(&cluster, node, "POST", "policies/explain", &request))["allowed"],
+                is_usable,
+                "{id}"
+            );
             assert_eq!(log_in(&cluster, node, &account_connect(OTHER, Version::V5, id)).is_ok(), is_usable, "{id}");
         }
         for target in ["/topics/a?client_id=online", "/keep-alive?client-id=online&interval=90"] {
