@@ -1,15 +1,17 @@
 //! Finds the values that reach no column: in the rules before any record exists, and in each record.
 
 use super::{
-    fields::{ENCODING_SUFFIX, Fields},
+    fields::{ENCODING_SUFFIX, Fields, is_replaceable},
     json,
     mapping::{Cells, MappedColumn, Mapping},
 };
 use rollcall_contracts::is_event_topic;
 use rollcall_resources::integration::{NamedOutputs, is_built_in};
 use rollcall_types::Record;
+use std::collections::BTreeSet;
 
 const LISTED_OUTPUTS_MAX: usize = 8;
+const KNOWN_COLUMNS_MAX: usize = 4_096;
 const INVALID_JSON: &str = "the payload is not valid JSON in UTF-8, so it fills no column";
 
 /// Connects a sink with its rules and its status.
@@ -20,10 +22,32 @@ pub trait DiscardObserver: Send + Sync {
     fn discarded(&self, rows: u64, cause: String);
 }
 
+/// The columns that the table has had since the sink started. A payload's field with such a name is meant to be stored.
+#[derive(Default)]
+pub(super) struct KnownColumns {
+    all: BTreeSet<String>,
+    removed: Vec<String>,
+}
+
+impl KnownColumns {
+    pub(super) fn observe(&mut self, mapping: &Mapping) {
+        let current: BTreeSet<String> = mapping.columns.iter().map(|mapped| mapped.column.name.clone()).collect();
+        self.removed = self.all.difference(&current).cloned().collect();
+        if self.all.len() < KNOWN_COLUMNS_MAX {
+            self.all.extend(current);
+        }
+    }
+
+    fn is_removed(&self, name: &str) -> bool {
+        self.removed.iter().any(|column| column.eq_ignore_ascii_case(name))
+    }
+}
+
 /// Returns a record's cells, and why they lack a value if they do. Fails with the reason for a dead letter.
 pub(super) fn checked_cells(
     mapping: &Mapping,
     outputs: &NamedOutputs,
+    known_columns: &KnownColumns,
     record: &Record,
 ) -> Result<(Cells, Option<String>), String> {
     let payload = &record.message.payload;
@@ -39,11 +63,15 @@ pub(super) fn checked_cells(
     if fields.is_trusted {
         return Ok((cells, of_output(mapping, outputs, &fields, may_omit)));
     }
-    let is_unused = !read.any_field && !payload.is_empty() && !may_omit;
+    let names = fields.output.iter().map(|(name, _)| &**name);
+    let has_values = if fields.output.is_empty() { !payload.is_empty() } else { !names.clone().all(is_replaceable) };
+    let is_unused = !read.any_field && has_values && !may_omit;
     if is_unused && lacks_field && json.is_empty() && payload.trim_ascii_start().starts_with(b"{") {
         return Err(INVALID_JSON.to_owned());
     }
-    Ok((cells, is_unused.then(|| unused_payload(mapping))))
+    let wanted = names.filter(|name| if mapping.is_by_name { known_columns.is_removed(name) } else { lacks_field });
+    let cause = if is_unused { Some(unused_payload(mapping)) } else { without_column(mapping, wanted) };
+    Ok((cells, cause))
 }
 
 fn of_output(mapping: &Mapping, outputs: &NamedOutputs, fields: &Fields<'_>, may_omit: bool) -> Option<String> {
@@ -97,8 +125,15 @@ fn takes(column: &MappedColumn, output: &str) -> bool {
     }
 }
 
-fn without_column<'a>(mapping: &Mapping, outputs: impl Iterator<Item = &'a str>) -> Option<String> {
-    let unused = outputs.filter(|name| !mapping.columns.iter().any(|column| takes(column, name)));
+fn without_column<'a>(mapping: &Mapping, outputs: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
+    // Of two outputs that differ only in case, a column takes the one with its exact name.
+    let prefers_other = |column: &MappedColumn, name: &str| {
+        let other = column.field.keys.first().filter(|key| key.as_str() != name && key.eq_ignore_ascii_case(name));
+        other.is_some_and(|key| outputs.clone().any(|output| output == key.as_str()))
+    };
+    let has_column =
+        |name: &str| mapping.columns.iter().any(|column| takes(column, name) && !prefers_other(column, name));
+    let unused = outputs.clone().filter(|name| !has_column(name));
     let names: Vec<_> = unused.take(LISTED_OUTPUTS_MAX).map(|name| format!("{name:?}")).collect();
     (!names.is_empty()).then(|| format!("no column takes the output {}; {}", names.join(" or "), advice(mapping)))
 }

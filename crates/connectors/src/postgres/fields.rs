@@ -17,6 +17,10 @@ use std::{
 const REPLACEABLE: [&str; 2] = ["id", "timestamp"];
 pub(super) const ENCODING_SUFFIX: &str = "_encoding";
 
+pub(super) fn is_replaceable(name: &str) -> bool {
+    REPLACEABLE.iter().any(|one| one.eq_ignore_ascii_case(name))
+}
+
 pub(super) struct Fields<'a> {
     pub(super) record: &'a Record,
     /// The record's payload, or an empty text if it is not JSON.
@@ -32,6 +36,7 @@ pub(super) struct Fields<'a> {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Read {
     pub(super) whole_output: bool,
+    /// An id or a timestamp does not count, because it only describes the other fields.
     pub(super) any_field: bool,
     /// The output's `payload`, or a part of it.
     pub(super) inner_payload: bool,
@@ -59,9 +64,8 @@ impl<'a> Fields<'a> {
             let inner = || self.of_inner_payload(rest);
             return if self.is_trusted && !path.is_variable { inner().or_else(outer) } else { outer().or_else(inner) };
         }
-        let is_replaceable = REPLACEABLE.iter().any(|one| one.eq_ignore_ascii_case(name));
         let (output, message) = (|| self.of_output(&path.keys), || self.of_message(name, rest));
-        let found = match !path.is_variable && (self.is_trusted || is_replaceable) {
+        let found = match !path.is_variable && (self.is_trusted || is_replaceable(name)) {
             true => output().or_else(message),
             false => message().or_else(output),
         };
@@ -86,7 +90,8 @@ impl<'a> Fields<'a> {
     fn of_output(&self, keys: &[String]) -> Option<Value<'_>> {
         let value = self.find_in_output(keys)?;
         let is_inner = keys.first().is_some_and(|name| name.eq_ignore_ascii_case("payload"));
-        self.read.update(|read| Read { any_field: true, inner_payload: read.inner_payload || is_inner, ..read });
+        let any_field = self.read.get().any_field || keys.first().is_some_and(|name| !is_replaceable(name));
+        self.read.update(|read| Read { any_field, inner_payload: read.inner_payload || is_inner, ..read });
         Some(value)
     }
 

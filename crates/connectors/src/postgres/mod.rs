@@ -26,6 +26,7 @@ pub use status_table::{ExpectedRows, OnlinePage, OnlineRow, Repairs, RowState, S
 use crate::context::Context;
 use async_trait::async_trait;
 use database::Database;
+use discards::KnownColumns;
 use failure::{Failure, is_due_to_lock, is_due_to_row, may_be_due_to_row};
 use mapping::Mapping;
 use position_table::{PositionTable, stream_of};
@@ -66,6 +67,7 @@ pub fn observed_sink(
         database: Database::shared(settings, context),
         settings: settings.clone(),
         tables: None,
+        known_columns: KnownColumns::default(),
         writer: Writer::default(),
         stream: String::new(),
         removed_before: 0,
@@ -159,6 +161,7 @@ struct PostgresSink {
     settings: PostgresSinkSettings,
     /// `None` after a failure that a change of the tables could cause.
     tables: Option<Tables>,
+    known_columns: KnownColumns,
     writer: Writer,
     via: String,
     observer: Option<Arc<dyn DiscardObserver>>,
@@ -217,6 +220,7 @@ impl PostgresSink {
                 Some(tables) => tables,
                 None => Tables::open(transaction, &self.settings).await?,
             };
+            self.known_columns.observe(&tables.mapping);
             let table = &tables.mapping.table;
             let (mut position, [version]) =
                 tables.positions.lock(transaction, &stream, &sequences, [table.version_query()]).await?;
@@ -233,8 +237,10 @@ impl PostgresSink {
             let store = |outcomes: &[RecordOutcome]| {
                 tables.positions.store(&stream, position.after(batch, outcomes, self.removed_before))
             };
-            let (mapping, mut rows) =
-                (&tables.mapping, Batch { records: batch, outputs: &outputs, discards: Vec::new() });
+            let (mapping, mut rows) = (
+                &tables.mapping,
+                Batch { records: batch, outputs: &outputs, known_columns: &self.known_columns, discards: Vec::new() },
+            );
             let written = match attempt {
                 Attempt::Together => self.writer.write(transaction, mapping, &mut rows, earlier, store).await,
                 Attempt::Singly => {
@@ -278,7 +284,9 @@ impl Sink for PostgresSink {
             let mut transaction = self.database.transaction(timeout_of(&self.settings)).await?;
             let result = Tables::open(&mut transaction, &self.settings).await;
             if !transaction.is_preempted || restarts.next().is_none() {
-                self.tables = Some(transaction.finish(result).await?);
+                let tables = transaction.finish(result).await?;
+                self.known_columns.observe(&tables.mapping);
+                self.tables = Some(tables);
                 return Ok(());
             }
         }

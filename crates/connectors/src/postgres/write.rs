@@ -1,7 +1,7 @@
 //! Writes a batch, and finds the rows that the database rejects or has locked in a fixed number of round trips.
 
 use super::{
-    discards::checked_cells,
+    discards::{KnownColumns, checked_cells},
     failure::{Failure, depends_on_others, is_due_to_row, may_be_due_to_row, outcome_of},
     insert::{self, Row},
     mapping::Mapping,
@@ -26,6 +26,7 @@ const SKIP_LOCKED_TIMEOUT: Duration = Duration::from_millis(1);
 pub(super) struct Batch<'a> {
     pub(super) records: &'a [SinkRecord],
     pub(super) outputs: &'a NamedOutputs,
+    pub(super) known_columns: &'a KnownColumns,
     /// Receives the position of each record whose row lacks a value, with the cause.
     pub(super) discards: Vec<(usize, String)>,
 }
@@ -158,7 +159,7 @@ fn new_rows(
 ) -> Vec<Row> {
     let mut rows = Vec::with_capacity(batch.records.len());
     for (index, outcome) in outcomes.iter_mut().enumerate().filter(|(index, one)| !one.is_settled() && select(*index)) {
-        *outcome = match checked_cells(mapping, batch.outputs, &batch.records[index].record) {
+        *outcome = match checked_cells(mapping, batch.outputs, batch.known_columns, &batch.records[index].record) {
             Ok((cells, discard)) => {
                 batch.discards.extend(discard.map(|cause| (index, cause)));
                 rows.push(Row { index, cells });

@@ -81,6 +81,7 @@ async fn records_become_rows_exactly_once_through_pgbouncer() {
     rows::a_payload_cannot_replace_the_client_id(&target).await;
     rows::views_and_quoted_names_work(&target).await;
     values::a_value_without_a_column_is_reported(&target).await;
+    values::a_field_that_has_lost_its_column_is_reported(&target).await;
     values::a_payload_is_read_as_the_rules_read_it(&target).await;
     values::an_embedded_payload_keeps_its_text(&target).await;
     values::a_view_leaves_the_same_columns_to_the_database_as_its_table(&target).await;

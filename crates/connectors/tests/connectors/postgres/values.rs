@@ -54,6 +54,8 @@ pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
         (Rollcall, "*", &by_name, unknown, payload),
         (Rollcall, "*", &by_name, "21.5", payload),
         (Rollcall, "*", &by_name, "", None),
+        (Rollcall, "*", &json!({"note": "timestamp", "celsius": "celsius"}), r#"{"timestamp":1,"temp":1}"#, payload),
+        (Rollcall, "payload.temp AS temp, qos AS Temp", &json!({"note": "Temp", "celsius": "x"}), unknown, output),
         (Emqx, "*", &by_name, known, None),
         (Emqx, "*", &by_name, unknown, payload),
         (Emqx, "topic, payload.temp AS celsius", &by_name, known, payload),
@@ -72,6 +74,20 @@ pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
         let reported = observer.1.lock().unwrap().take();
         let causes = [&reported, &in_advance].map(|text| text.as_ref().and_then(|text| text.split(';').next()));
         assert_eq!(causes, [expected, expected.filter(|_| expected == output)], "{list} of {message} into {columns}");
+    }
+}
+
+pub(super) async fn a_field_that_has_lost_its_column_is_reported(target: &Target) {
+    target.sql("CREATE TABLE migrated (a int, b int)");
+    let observer = Arc::new(Observer(NamedOutputs::default(), Mutex::default()));
+    let settings =
+        [json!({}), json!({"columns": {"a": "a", "c": "typo"}})].map(|more| target.settings("migrated", more));
+    let mut sinks = settings.map(|one| postgres::observed_sink(&one, context(), Some(observer.clone())));
+    sinks[0].check().await.unwrap();
+    target.sql("ALTER TABLE migrated RENAME b TO c");
+    for mut sink in sinks {
+        assert_eq!(send(&mut *sink, &stream([r#"{"a":1,"b":2}"#])).await, []);
+        assert!(observer.1.lock().unwrap().take().unwrap().contains("output \"b\""));
     }
 }
 
