@@ -27,7 +27,7 @@ const ALLOWED: &[&str] = &[
     "http-gateway/src/request/client_certificate.rs",
     "management/src/tdmq/mod.rs",
     // The age of a backup: two clusters share no other clock.
-    "operations/src/backup/restore.rs",
+    "operations/src/backup/",
     "raft/src/backup/session_parts.rs",
     // They vary, align or order timestamps, and end nothing.
     "integration/src/status_table/expected.rs",

@@ -86,7 +86,7 @@ impl RestoreJob {
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
-        let (cluster_offset_ms, steps) = decode_blocking(move || {
+        let (cluster_offset_ms, mut steps) = decode_blocking(move || {
             account_steps(head.id, &state, end_times::correct).map(|(offset, steps)| (offset, Vec::from_iter(steps)))
         })
         .await?;
@@ -103,7 +103,8 @@ impl RestoreJob {
         restored.warnings.extend(warnings::about_alerts(&steps, head.taken_at.unix_ms()));
         let clocks = RestoreClocks { cluster_offset_ms, now: began_at };
         let adopts_inboxes = head.has_sessions && self.wait_for_format(DURATIONS_FORMAT).await.is_ok();
-        let mut expired = warnings::Expired::default();
+        let settings = end_times::age(&mut steps, head.taken_at, began_at);
+        let mut expired = warnings::Expired { settings, ..Default::default() };
         let sinks = integrations::sinks_to_resync(&steps);
         // An interrupted attempt may have begun to disable them. This one then finishes that.
         let disables = options.disable_integrations || begun.next_access_part as usize > steps.len();

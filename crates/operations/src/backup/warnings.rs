@@ -9,17 +9,19 @@ use rollcall_resources::{AlertRuleKind, ResourceKind as _};
 pub(super) struct Expired {
     pub(super) sessions: usize,
     pub(super) messages: usize,
+    /// Block rules, mutes and tokens.
+    pub(super) settings: usize,
 }
 
 impl Expired {
     /// The age comes from the wall clocks of two clusters, so the operator must be able to see that it is wrong.
     pub(super) fn warning(&self, age_ms: u64) -> Option<String> {
-        let (Expired { sessions, messages }, minutes) = (self, age_ms / 60_000);
-        (sessions + messages > 0).then(|| {
+        let (Expired { sessions, messages, settings }, minutes) = (self, age_ms / 60_000);
+        (sessions + messages + settings > 0).then(|| {
             format!(
-                "expired and not restored: {sessions} sessions with their queues, and {messages} messages. By this \
-                 cluster's clock, the backup is {} h {} min old. If that is wrong, correct the clocks and restore the \
-                 file into a new cluster",
+                "expired since the backup: {sessions} sessions with their queues, {messages} messages, and {settings} \
+                 block rules, mutes or tokens. By this cluster's clock, the backup is {} h {} min old. If that is wrong, \
+                 correct the clocks and restore the file into a new cluster",
                 minutes / 60,
                 minutes % 60
             )
