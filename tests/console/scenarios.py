@@ -234,14 +234,14 @@ def manages_access_and_resources(t):
 def manages_device_identities(t):
     t.browser.go("identities")
     t.browser.click("Create identity")
-    t.browser.fill("dialog", client_id="pump-1", properties="plant=north")
+    t.browser.fill("dialog", client_id="valve-1", properties="plant=north")
     t.browser.click("Save", "dialog")
-    assert t.browser.one(".secret").text == t.call("GET", "device-keys/pump-1")["primary_key"]
+    assert t.browser.one(".secret").text == t.call("GET", "device-keys/valve-1")["primary_key"]
     t.browser.click("Close", "dialog")
-    t.browser.click("Edit identity pump-1")
+    t.browser.click("Edit identity valve-1")
     t.browser.submit("Save", enabled=True)
     t.browser.shows("table", "Disabled")
-    t.browser.click("Edit identity pump-1")
+    t.browser.click("Edit identity valve-1")
     t.browser.submit("Save", keyless=True)
     t.browser.shows("table", "No keys")
 
