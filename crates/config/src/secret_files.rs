@@ -4,9 +4,6 @@ use crate::{config::Config, error::ConfigError, secret::Secret, sections::cluste
 use rollcall_text_files::{SecretFile, secret_warning};
 use std::path::Path;
 
-/// Nodes of different releases must agree on these secrets.
-const SHARED_KEY_FILES: [&str; 3] = ["cluster.secret_file", "cluster.accepted_secrets_file", "auth.jwt.secret_file"];
-
 /// Reads the secret files that the configuration and the environment name. Setting a secret both inline and as a file
 /// is an error, because it would be unclear which one applies.
 pub(crate) fn read_files(config: &mut Config, admin_password_file: Option<&Path>) -> Result<(), ConfigError> {
@@ -59,9 +56,7 @@ fn fill_from_file(
 /// Fails if the file is unreadable, empty, too long or not text.
 fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
     let failed = |reason: String| ConfigError::SecretFile { key: named_by.to_owned(), path: path.to_owned(), reason };
-    let file = SecretFile::open(path).map_err(failed)?;
-    let secret = if SHARED_KEY_FILES.contains(&named_by) { file.shared_key() } else { file.secret() };
-    secret.map(Secret::new).map_err(failed)
+    SecretFile::open(path).and_then(|file| file.shared_key()).map(Secret::new).map_err(failed)
 }
 
 /// Warns about the secrets that have white space at an end.

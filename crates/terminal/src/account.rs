@@ -4,7 +4,7 @@ use crate::{failure::Failure, output};
 use clap::Args;
 use rollcall_client::http::basic;
 use rollcall_text_files::{SecretFile, secret_warning};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct AccountArguments {
@@ -30,7 +30,9 @@ impl AccountArguments {
     pub fn read_password(&self) -> Result<Option<String>, Failure> {
         let password = match (&self.password, &self.password_file) {
             (None, Some(file)) => Some(
-                read_file(file)
+                // A bootstrap user has the password that the node has read from such a file.
+                SecretFile::open(file)
+                    .and_then(|file| file.shared_key())
                     .map_err(|reason| format!("cannot read --password-file {}: {reason}", file.display()))?,
             ),
             (given, _) => given.clone(),
@@ -40,17 +42,4 @@ impl AccountArguments {
         }
         Ok(password)
     }
-}
-
-fn read_file(path: &Path) -> Result<String, String> {
-    let file = SecretFile::open(path)?;
-    let password = file.secret()?;
-    // A release before 0.5.0 stored such line endings as part of a bootstrap user's password.
-    if password != file.shared_key()? {
-        output::print_stderr(format_args!(
-            "note: the extra line endings in {} are not part of the password",
-            path.display()
-        ));
-    }
-    Ok(password)
 }

@@ -9,7 +9,7 @@ use crate::{mqtt_address::Address, port::Port};
 use clap::{Args, Subcommand};
 use rollcall_outbound_tls::ClientTls;
 use rollcall_terminal::{failure::Failure, output};
-use rollcall_text_files::read_secret_file;
+use rollcall_text_files::SecretFile;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use store::{Context, Store};
@@ -185,7 +185,11 @@ fn check_url(port: Port, url: &str) -> Result<(), String> {
 
 fn secret(value: Option<&str>, file: Option<&Path>) -> Result<Option<String>, Failure> {
     let Some(file) = file else { return Ok(value.map(str::to_owned)) };
-    Ok(Some(read_secret_file(file).map_err(|reason| format!("cannot read {}: {reason}", file.display()))?))
+    Ok(Some(
+        SecretFile::open(file)
+            .and_then(|file| file.shared_key())
+            .map_err(|reason| format!("cannot read {}: {reason}", file.display()))?,
+    ))
 }
 
 fn print<'a>(
