@@ -51,7 +51,7 @@ impl Worker {
         };
         let (payload, _permit) = self.read_payload(request).await?;
         let PublishHead { publisher, topic, parameters } = announced;
-        acting_client::authorize(&self.deps, request, &publisher.account, &publisher.client_id).await?;
+        acting_client::check_client_id(&self.deps, request, &publisher.account, &publisher.client_id).await?;
         let PublishParameters { qos, retain, properties, .. } = parameters;
         let message = Message { topic, payload, qos, retain, properties };
         validate_size(&message, self.write_limits.publish)?;

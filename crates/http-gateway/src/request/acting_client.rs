@@ -11,7 +11,7 @@ use rollcall_contracts::{Account, ClientIdRules, ConnectPermission, Role, Status
 use rollcall_types::ClientId;
 use std::pin::pin;
 
-/// Runs the checks of a CONNECT. Call it after the body is read, because a device can connect during a slow upload.
+/// Runs the checks of a CONNECT.
 pub(crate) async fn authorize(
     deps: &Dependencies,
     request: &Request,
@@ -19,6 +19,16 @@ pub(crate) async fn authorize(
     client_id: &ClientId,
 ) -> Result<(), Problem> {
     check_policies(deps, request, account, client_id)?;
+    check_client_id(deps, request, account, client_id).await
+}
+
+/// Call it after the body is read, because a device can connect during a slow upload.
+pub(crate) async fn check_client_id(
+    deps: &Dependencies,
+    request: &Request,
+    account: &Account,
+    client_id: &ClientId,
+) -> Result<(), Problem> {
     let mut rules = deps.admission.client_id_rules();
     // The node has chosen this id. An MQTT client that takes it must not block the caller.
     let is_assigned = client_id.as_str() == default_client_id(request);
