@@ -86,11 +86,12 @@ impl UnreportedLosses {
     pub(crate) fn end_step(&mut self, sender: Option<Owner>, of_spools: &mut LossCounts) {
         let losses = std::mem::take(&mut self.of_step.0).into_iter().chain(std::mem::take(&mut of_spools.0));
         let Some(sender) = sender else { return self.of_maintenance.extend(losses) };
-        let unreported = self.of_batches.entry(sender).or_default();
         if !self.senders.contains(&sender) {
-            *unreported = Vec::new();
+            self.of_batches.remove(&sender);
         }
-        unreported.extend(losses);
+        for loss in losses {
+            self.of_batches.entry(sender).or_default().push(loss);
+        }
         self.include_last_batch(sender);
     }
 
