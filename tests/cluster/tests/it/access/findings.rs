@@ -139,8 +139,13 @@ fn a_deleted_sink(cluster: &Cluster) {
 fn a_demoted_user(cluster: &Cluster) {
     send(cluster, "PUT", "policies/default_policy", &json!({"effect": "allow", "actions": ["connect", "pub", "sub"]}));
     send(cluster, "PUT", "users/reader", &json!({"password": "x", "role": "viewer"}));
-    let _reader =
-        subscribed(cluster, 0, &user_connect(Version::V5, "reader").account(Some("reader"), Some("x")), "$events/#", 0);
+    let _reader = subscribed(
+        cluster,
+        0,
+        &user_connect(Version::V5, "reader").account(Some("reader"), Some("x")),
+        "$events/alarm_cleared",
+        0,
+    );
     let demote = [Way::Command("users role reader client", String::new())];
     assert_same(cluster, || (), &demote, &["suspended: 1", "role_lowered"]);
 }
