@@ -194,7 +194,19 @@ pub enum MaintenanceStep {
         ahead_ms: i64,
     },
     /// Makes a client's record agree with its restored inbox. Since format version 9.
-    AdoptInbox(Box<crate::RestoredInbox>),
+    AdoptInbox(Box<RestoredInbox>),
+}
+
+/// A session that an inbox group has restored. This type is stored since format 9.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RestoredInbox {
+    pub client_id: ClientId,
+    pub username: String,
+    /// The epoch of the session's last connection.
+    pub epoch: Epoch,
+    pub node: NodeId,
+    pub expiry_s: u32,
+    pub expires_in_ms: u64,
 }
 
 impl MaintenanceStep {

@@ -37,7 +37,7 @@ mod watches;
 mod will_owner;
 mod will_schedule;
 
-pub use command::{Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand, WillReport};
+pub use command::{Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand, RestoredInbox, WillReport};
 pub use connection_facts::{ConnectionDetails, UnpackedConnectionDetails};
 pub use displaced::{REVOCATION_LISTED_MS, RevokedClaim, StoredRevocations};
 pub use feed::{FEED_AGE_MS_MAX_DEFAULT, FEED_ENTRIES_MAX_DEFAULT, Feed, FeedEntry, FeedGap, Transition};
@@ -56,7 +56,7 @@ pub use takeover_wills::{
 };
 pub use timeline::{ObservedTransition, PartitionLimits};
 pub use tool_ids::is_tool_client_id;
-pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient, RestoredInbox};
+pub use transitions::restore::{RESTORED_EPOCHS_SKIPPED, RestoredClient};
 pub use transitions::will::PendingWill;
 pub use watches::{WatchChange, Watches};
 pub use will_owner::{WILL_OWNER_FORMAT_VERSION, set_will_owner, split_will_owner};

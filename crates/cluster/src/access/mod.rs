@@ -67,10 +67,10 @@ impl AccessState {
     }
 
     /// Removes expired block rules and tokens. Returns true if any were removed.
-    pub(crate) fn remove_ended(&mut self, has_ended: impl Fn(crate::EndTime) -> bool) -> bool {
+    pub(crate) fn remove_ended(&mut self, has_ended: impl Fn(WallTime, u64) -> bool) -> bool {
         let before = self.block_rules.len() + self.tokens.len();
-        self.block_rules.retain(|_, rule| !rule.end().is_some_and(&has_ended));
-        self.tokens.retain(|_, token| !token.end().is_some_and(&has_ended));
+        self.block_rules.retain(|_, rule| !rule.expires_at.is_some_and(|at| has_ended(at, rule.tag())));
+        self.tokens.retain(|_, token| !token.expires_at.is_some_and(|at| has_ended(at, token.tag())));
         self.block_rules.len() + self.tokens.len() < before
     }
 

@@ -28,7 +28,8 @@ impl ClusterState {
     pub(crate) fn remove_expired(&mut self) {
         // In earlier formats a deadline moves with the wall clock, which may be set back. Both clocks must then agree.
         let is_fixed = self.format_version_in_use() >= DURATIONS_FORMAT;
-        let has_ended = |end: EndTime| {
+        let has_ended = |at, tag| {
+            let end = EndTime { at, tag };
             self.written_offsets.deadline(end, &self.real_time) <= self.time
                 && (is_fixed || end.at.unix_ms() <= self.time.0)
         };

@@ -4,7 +4,7 @@
 //! The caller reads the backup file and decides which parts to apply, and in which order.
 
 use crate::{
-    PartitionState, Record, SESSION_NEVER_EXPIRES_S, UnpackedConnectionDetails, record::Presence,
+    PartitionState, Record, RestoredInbox, SESSION_NEVER_EXPIRES_S, UnpackedConnectionDetails, record::Presence,
     will_schedule::ScheduledWill,
 };
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, Owner, Protocol, Will};
@@ -23,18 +23,6 @@ pub struct RestoredClient {
     record: Record,
     /// The client's scheduled will, if its record has one.
     will: Option<Box<Will>>,
-}
-
-/// A session that an inbox group has restored. This type is stored since format 9.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RestoredInbox {
-    pub client_id: ClientId,
-    pub username: String,
-    /// The epoch of the session's last connection.
-    pub epoch: Epoch,
-    pub node: NodeId,
-    pub expiry_s: u32,
-    pub expires_in_ms: u64,
 }
 
 /// A record keeps the exact time of its disconnect, unless its session would end this much before its inbox.
