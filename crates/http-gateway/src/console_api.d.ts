@@ -230,6 +230,14 @@ declare namespace Api {
     "next"?: string | null;
   };
   type ChangeAction = "create" | "update" | "delete";
+  type ChangeFinding = {
+    "code": string;
+    "field": string;
+    "message": string;
+    "name": string;
+    "section": string;
+    "severity": string;
+  };
   type ChangeTarget = {
     "name": string;
     "section": string;
@@ -299,6 +307,7 @@ declare namespace Api {
     "connected": boolean;
     "endpoint": string;
     "error"?: string | null;
+    "warnings": Array<string>;
   };
   type Connections = {
     "covered_ms"?: number | null;
@@ -325,12 +334,17 @@ declare namespace Api {
     "client_id": string;
     "created_at": number;
     "enabled": boolean;
+    "keyless"?: boolean | null;
     "primary_key"?: string | null;
     "properties": Array<Api.UserProperty>;
     "secondary_key"?: string | null;
+    "warnings"?: Array<string>;
   };
   type Draining = {
     "draining": boolean;
+  };
+  type DryRun = {
+    "findings": Array<Api.ChangeFinding>;
   };
   type Effect = "allow" | "deny";
   type EndEventData = {
@@ -503,10 +517,12 @@ declare namespace Api {
     "client_id"?: string | null;
     "created_at"?: number | null;
     "enabled"?: boolean | null;
+    "keyless"?: boolean | null;
     "primary_key"?: string | null;
     "properties"?: Array<Api.UserProperty> | null;
     "regenerate"?: Array<Api.KeyName>;
     "secondary_key"?: string | null;
+    "warnings"?: Array<string>;
   };
   type GivenImportedUser = {
     "password"?: string | null;
@@ -647,8 +663,10 @@ declare namespace Api {
     "created": number;
     "unchanged": number;
     "updated": number;
+    "warnings"?: Array<string>;
   };
   type ImportedPolicies = {
+    "findings"?: Array<Api.ChangeFinding>;
     "place": number;
     "result": string;
   };
@@ -751,6 +769,7 @@ declare namespace Api {
     "caller"?: string | null;
     "changes": Array<Api.ManifestChange>;
     "errors": Array<Api.ManifestFinding>;
+    "findings"?: Array<Api.ChangeFinding>;
     "warnings": Array<Api.ManifestFinding>;
   };
   type Message = {
@@ -880,6 +899,7 @@ declare namespace Api {
     "username"?: string | null;
   };
   type PolicyChangeResult = {
+    "findings"?: Array<Api.ChangeFinding>;
     "impact"?: Api.PolicyImpact | null;
     "order": Array<string>;
     "unreachable": Array<Api.UnreachablePolicy>;
@@ -1363,10 +1383,13 @@ declare namespace Api {
     "dropped": Api.SinkDrops;
     "endpoint": string;
     "error"?: string | null;
+    "incomplete_rows": number;
     "loading": boolean;
     "name": string;
     "oldest_pending_age_ms"?: number | null;
     "pending": number;
+    "problems": Array<string>;
+    "repaired_rows": number;
     "spool_bytes": number;
     "spool_bytes_max": number;
     "spool_full": boolean;
