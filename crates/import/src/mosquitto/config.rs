@@ -11,7 +11,7 @@ pub(super) const SECURITY_KEYS: &[&str] =
 const LISTENER_KEYS: &[&str] = &[
     "protocol", "cafile", "capath", "certfile", "keyfile", "crlfile", "require_certificate", "use_identity_as_username",
     "use_subject_as_username", "use_username_as_clientid", "mount_point", "psk_hint", "bind_interface",
-    "max_connections", "max_topic_alias",
+    "max_connections", "max_topic_alias", "socket_domain",
 ];
 #[rustfmt::skip]
 const BROKER_KEYS: &[&str] = &[
