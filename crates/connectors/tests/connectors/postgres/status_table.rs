@@ -69,7 +69,7 @@ pub(super) async fn only_an_unchanged_row_is_set_offline(target: &Target) {
 }
 
 pub(super) async fn a_heartbeat_is_visible_to_other_clusters(target: &Target) {
-    let settings = create(target, "shared", "text", "('a')");
+    let settings = create(target, "two_writers", "text", "('a')");
     let mut own = StatusTable::new(&settings, context());
     let mut other = StatusTable::new(&settings, Context { cluster_id: "other".into(), ..context() });
     assert_eq!(own.other_writer(true).await, Ok(None));

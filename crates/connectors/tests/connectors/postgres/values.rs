@@ -136,6 +136,8 @@ pub(super) async fn other_rows_decide_whether_an_unknown_error_is_an_outage(targ
     let waiting = numbers([2, 3]);
     assert!(matches!(outcomes(&waiting).await[..], [Unavailable(_), Unsettled]));
     target.sql("DROP TRIGGER broken ON rounded");
+    // The retry of a failed key starts with a single row.
+    assert_eq!(outcomes(&waiting).await, [Delivered, Unsettled]);
     assert_eq!(outcomes(&waiting).await, [Delivered, Delivered]);
     assert_eq!(target.numbers("rounded"), "1 2 3");
 }
