@@ -52,7 +52,8 @@ fn subjects(client: &Client) -> Vec<String> {
 
 #[test]
 fn a_will_arrives_once_after_its_reply_is_lost_and_the_replica_dies() {
-    catches(Mutant::FeedSkipsOnRetry, Setup::default(), |c| {
+    // With this seed, the retry goes to a live replica. Choosing the dead one again would cost a second timeout.
+    catches(Mutant::FeedSkipsOnRetry, Setup { seed: 1, ..Setup::default() }, |c| {
         let watcher = subscriber(c, 4, Connect::clean("watcher"), "status/#");
         let (car, replica) = (device(c, 5, "car", "status/car"), follower(c));
         begin_poll(c, 4, replica);
