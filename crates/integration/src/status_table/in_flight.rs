@@ -11,7 +11,7 @@ use tokio::time::timeout;
 /// With a larger backlog in a spool or the feed, repairs wait for the sink.
 const PENDING_BYTES_MAX: usize = 4 << 20;
 const CLIENTS_MAX: usize = 20_000;
-/// A read of the feed waits only if there is no entry.
+/// How long to wait for a replica that lags.
 const FEED_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Covers the events up to `feed_end`. It reads in the direction in which they move, so it misses none. Returns `None`
@@ -24,9 +24,8 @@ pub(super) async fn clients(
 ) -> Option<BTreeSet<ClientId>> {
     let mut cursor = leader.inspect(|spools| spools.feed_offsets().get(&partition).copied())?;
     let mut clients = BTreeSet::new();
-    while Some(cursor) < feed_end
-        && let Ok(read) = timeout(FEED_TIMEOUT, read_feed(leader.node.replication.groups(), partition, cursor)).await
-    {
+    while Some(cursor) < feed_end {
+        let read = timeout(FEED_TIMEOUT, read_feed(leader.node.replication.groups(), partition, cursor)).await.ok()?;
         let read = read.filter(|read| !read.gap && read.last > cursor && clients.len() < CLIENTS_MAX)?;
         clients.extend(read.entries.iter().map(|entry| entry.client_id.clone()));
         cursor = read.last;
