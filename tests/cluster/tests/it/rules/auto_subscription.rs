@@ -67,6 +67,7 @@ pub(super) fn retained_messages_that_pass_the_condition_follow_connack(cluster: 
 pub(super) fn a_denied_subscription_starts_with_its_retained_message_once_it_is_allowed(cluster: &Cluster) {
     subscribe_automatically(cluster, "late", &json!([{"filter": "slip/+", "qos": 1}]));
     put_rule(cluster, "policies/slip", &json!({"effect": "deny", "actions": ["sub"], "resources": ["slip/#"]}));
+    put_rule(cluster, "policies/slip/place", &json!({"place": 0}));
     let mut publisher = Client::clean(cluster, 0, "slip-writer");
     publisher.publish(reading("slip/config", 1, 0).retained());
     let mut devices = [user_connect(Version::V311, "late-1"), persistent(Version::V5, "late-2")]
