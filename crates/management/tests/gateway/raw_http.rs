@@ -29,6 +29,13 @@ impl Connection {
         stream.set_nodelay(true).unwrap();
         Connection::over(stream)
     }
+
+    pub(crate) fn is_readable(&self) -> bool {
+        self.stream.set_nonblocking(true).unwrap();
+        let is_readable = self.stream.peek(&mut [0]).is_ok();
+        self.stream.set_nonblocking(false).unwrap();
+        is_readable
+    }
 }
 
 impl<S: Read + Write> Connection<S> {

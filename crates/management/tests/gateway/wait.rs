@@ -102,13 +102,18 @@ fn long_polls_over_the_limit_are_rejected_while_queries_continue() {
 #[test]
 fn pending_device_calls_leave_connections_for_queries() {
     let running = start_with(GatewayConfig { workers: 1, connections_max: 8, ..GatewayConfig::default() });
-    let mut pending: Vec<_> = (0..6).map(|_| running.connect()).collect();
+    let mut pending: Vec<_> = (0..7).map(|_| running.connect()).collect();
     for connection in &mut pending {
         connection.send(format!("POST /clients/silent/call?topic=t HTTP/1.1\r\nHost: x\r\n{GOOD}\r\n"));
     }
-    let (mut connection, began) = (running.connect(), std::time::Instant::now());
-    while connection.ask("POST", "/clients/echo/call?topic=t", GOOD).status() != 503 {
+    // Any of the seven may be handled last.
+    let began = std::time::Instant::now();
+    while !pending.iter().any(crate::raw_http::Connection::is_readable) {
         assert!(began.elapsed() < crate::raw_http::DEADLINE, "a seventh call was accepted");
+        std::thread::yield_now();
     }
+    pending.sort_by_cached_key(|connection| !connection.is_readable());
+    assert_eq!((pending[0].answer().status(), pending[1].is_readable()), (503, false));
+    let mut connection = running.connect();
     assert_eq!(connection.ask("GET", PATH, GOOD).status(), 200);
 }
