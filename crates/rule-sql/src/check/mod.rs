@@ -7,6 +7,7 @@ mod emqx;
 pub(crate) use ambiguity::ambiguity;
 
 use crate::dialect::Dialect;
+use crate::functions::Prepared;
 use crate::input::Input;
 use crate::operators::Operator;
 use crate::tree::{Item, Kind, Naming, Node, Tree, first_key};
@@ -47,6 +48,7 @@ pub(crate) fn warnings(tree: &Tree, filters: &[String]) -> Vec<Warning> {
         Dialect::Rollcall => Vec::new(),
     };
     warnings.extend(tree.nodes().filter_map(|node| hyphenated_name(tree, node)));
+    warnings.extend(tree.nodes().filter_map(regex_difference));
     for item in tree.select.iter().filter(|_| tree.dialect != Dialect::Rollcall) {
         if let Item::Output { target, naming: Naming::SourceText, .. } = item {
             let name = first_key(target);
@@ -54,6 +56,11 @@ pub(crate) fn warnings(tree: &Tree, filters: &[String]) -> Vec<Warning> {
         }
     }
     warnings
+}
+
+fn regex_difference(node: &Node) -> Option<Warning> {
+    let Kind::Call(_, Prepared::Regex(pattern)) = &node.kind else { return None };
+    Some(difference(format!("in a regular expression, {}", pattern.dialect_difference()?)))
 }
 
 /// Finds `device-id`, which is a subtraction.

@@ -51,6 +51,31 @@ impl Pattern {
         Err(format!("the regular expression cannot be used: {problem}"))
     }
 
+    /// Names a construct that the library accepts, but with another meaning than in PCRE and Java.
+    pub(crate) fn dialect_difference(&self) -> Option<&'static str> {
+        let (mut rest, mut in_class, mut is_extended) = (self.regex.as_str().chars(), false, false);
+        while let Some(next) = rest.next() {
+            match next {
+                '\\' => match rest.next() {
+                    Some('v') => return Some("\\v matches only a vertical tab; write [\\n-\\r] for line breaks"),
+                    Some('x') if rest.as_str().starts_with('{') => _ = rest.find(|next| *next == '}'),
+                    _ => {}
+                },
+                '[' | ']' => in_class = next == '[',
+                '(' if !in_class => {
+                    let flags = rest.as_str().strip_prefix('?').unwrap_or_default();
+                    is_extended |= flags.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'x');
+                }
+                ' ' | '#' if in_class && is_extended => return Some("(?x) also skips spaces and comments inside […]"),
+                '*' | '+' | '?' | '}' if !in_class && rest.as_str().starts_with('+') => {
+                    return Some("+ after a quantifier repeats it, and does not make it possessive");
+                }
+                _ => {}
+            }
+        }
+        None
+    }
+
     fn of<'a>(call: &Call<'a>) -> Evaluated<Cow<'a, Self>> {
         if let Prepared::Regex(pattern) = call.prepared {
             return Ok(Cow::Borrowed(pattern));
@@ -145,6 +170,13 @@ fn java_reference(text: &str) -> Option<(usize, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn constructs_with_another_meaning_in_pcre_are_named() {
+        let differs = |pattern| Pattern::compile(pattern).unwrap().dialect_difference().is_some();
+        assert_eq!([r"a++", r"a{2}+", r"[\v]", r"(?ix)[a b]"].map(differs), [true; 4]);
+        assert_eq!([r"\++", r"[*+]+", r"\\v", r"[a b]", r"(?x)a b", r"\x{41}+"].map(differs), [false; 6]);
+    }
 
     #[test]
     fn all_escaped_punctuation_is_literal() {
