@@ -5,7 +5,7 @@ mod deferred;
 mod forwarded;
 pub(crate) mod outcome;
 pub(crate) mod publisher_queues;
-mod recent_wills;
+pub(crate) mod recent_wills;
 pub(crate) mod republished;
 pub(crate) mod shared;
 
@@ -82,7 +82,7 @@ pub struct LocalDelivery {
     session_events: Arc<SessionEvents>,
     inboxes: Arc<Inboxes>,
     traces: Arc<TraceLog>,
-    recent_wills: Mutex<RecentWills>,
+    pub(crate) recent_wills: Mutex<RecentWills>,
     pub(crate) republished: Mutex<RecentDeliveries>,
     /// The memory of messages queued for offline or slow clients.
     pub(crate) memory: Arc<QueueMemory>,

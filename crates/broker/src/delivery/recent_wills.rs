@@ -9,13 +9,15 @@ const GENERATION_MS: u64 = 120_000;
 const GENERATION_ENTRIES_MAX: usize = 65_536;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Recipient {
+pub(crate) enum Recipient {
     Session(u64),
     Shared(Arc<str>),
+    /// The client that the topic names.
+    PointToPoint,
 }
 
 #[derive(Default)]
-pub(super) struct RecentWills {
+pub(crate) struct RecentWills {
     young: BTreeSet<(u64, Recipient)>,
     old: BTreeSet<(u64, Recipient)>,
     young_since: Option<BootTime>,
@@ -23,7 +25,7 @@ pub(super) struct RecentWills {
 
 impl RecentWills {
     /// Calls `enqueue` unless the recipient already has the will with this id. Returns true if it has the will now.
-    pub(super) fn enqueue_once(
+    pub(crate) fn enqueue_once(
         &mut self,
         key: (u64, Recipient),
         now: BootTime,

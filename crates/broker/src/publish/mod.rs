@@ -87,7 +87,7 @@ pub struct Publisher {
     retained: Arc<Retained>,
     inbox_writer: Arc<InboxWriter>,
     queue_check: Arc<QueueCheck>,
-    point_to_point: Arc<PointToPoint>,
+    pub(crate) point_to_point: Arc<PointToPoint>,
     pub(crate) locator: Arc<Locator>,
     /// Starts at a random value, so that the message ids of different nodes do not collide. It stays below the ids
     /// of wills and republished messages.
@@ -342,7 +342,7 @@ impl Publisher {
         }
         let mut slow = Backpressure::default();
         let guard = from.connection().and_then(|connection| connection.will_guard());
-        let id = from.republished_id();
+        let id = from.republished_id().or(from.will_id().filter(|id| rollcall_inbox::is_will_id(*id)));
         let sent = match target_client(&message.topic) {
             None => None,
             Some(client) => match self.point_to_point.send_to_client(client, message, id, guard, &mut slow).await {

@@ -7,19 +7,26 @@ use crate::{
     connection::{Connection, registry::Registry},
     delivery::{
         LocalDelivery,
+        recent_wills::Recipient,
         republished::{Receiver, is_republished_id},
     },
     metrics::{DropReason, Metrics},
     resources::Resources,
 };
 use rollcall_contracts::{CallError, LeaseGate, OwnerLinks, PresenceStore, WillGuard};
+use rollcall_inbox::is_will_id;
 use rollcall_session::{Delivery, PublishOutcome};
-use rollcall_types::{ClientId, Epoch, Message};
-use std::sync::Arc;
+use rollcall_types::{ClientId, Epoch, Message, QoS};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
 /// message after a lost response.
 const DEDUPLICATION_WINDOW: usize = 64;
+/// Outlasts an election in the recipient's partition, and the default lease of its node.
+const WILL_TIMEOUT: Duration = Duration::from_secs(10);
+const WILL_RETRY_DELAY: Duration = Duration::from_millis(250);
+const UNREACHABLE: PublishOutcome = PublishOutcome::Unavailable { may_have_happened: false };
 
 /// Sends a message to one client, on any node.
 pub struct PointToPoint {
@@ -53,42 +60,74 @@ impl PointToPoint {
         will_guard: Option<Arc<dyn WillGuard>>,
         slow: &mut Backpressure,
     ) -> PublishOutcome {
-        let Ok(client_id) = ClientId::new(client) else { return self.no_receiver() };
-        let Ok(status) = self.store.status(client_id.clone()).await else { return self.unreachable() };
-        let (true, Some(epoch)) = (status.online, status.epoch) else { return self.no_receiver() };
+        self.count(self.try_send(client, message, id, will_guard, slow).await)
+    }
+
+    /// Like [`Self::send_to_client`], but retries a QoS 1 or 2 will, which has no publisher to do that.
+    pub(crate) async fn send_will(&self, client: &str, will: &Arc<Message>, id: u64) -> PublishOutcome {
+        let (id, mut slow) = (is_will_id(id).then_some(id), Backpressure::default());
+        let deadline = Instant::now() + WILL_TIMEOUT;
+        loop {
+            let outcome = self.try_send(client, will, id, None, &mut slow).await;
+            let has_failed = matches!(outcome, PublishOutcome::Failed | PublishOutcome::Unavailable { .. });
+            if !has_failed || will.qos == QoS::AtMostOnce || Instant::now() >= deadline {
+                return self.count(outcome);
+            }
+            sleep(WILL_RETRY_DELAY).await;
+        }
+    }
+
+    fn count(&self, outcome: PublishOutcome) -> PublishOutcome {
+        if !matches!(outcome, PublishOutcome::Accepted { .. }) {
+            self.metrics.record_dropped(DropReason::NoReceiver);
+        }
+        outcome
+    }
+
+    async fn try_send(
+        &self,
+        client: &str,
+        message: &Arc<Message>,
+        id: Option<u64>,
+        will_guard: Option<Arc<dyn WillGuard>>,
+        slow: &mut Backpressure,
+    ) -> PublishOutcome {
+        let Ok(client_id) = ClientId::new(client) else { return PublishOutcome::NoReceiver };
+        let Ok(status) = self.store.status(client_id.clone()).await else { return UNREACHABLE };
+        let (true, Some(epoch)) = (status.online, status.epoch) else { return PublishOutcome::NoReceiver };
         let here = self.connection_of_epoch(&client_id, epoch);
         if let Some(connection) = here.filter(|connection| self.queue_once(connection, message, id, slow)) {
             return if wait_for_commit(&connection, message).await {
                 PublishOutcome::Accepted { matched: true }
             } else {
-                self.outcome_unknown()
+                PublishOutcome::Failed
             };
         }
-        let (Some(node), Some(owners)) = (status.node, self.owners.as_ref()) else { return self.no_receiver() };
+        let (Some(node), Some(owners)) = (status.node, self.owners.as_ref()) else { return PublishOutcome::NoReceiver };
         if let Some(guard) = will_guard {
             // The status has the node's name, but the guard needs its id.
             let Ok(found) = self.store.locate(status.partition, vec![client_id.clone()]).await else {
-                return self.unreachable();
+                return UNREACHABLE;
             };
             let nodes = Vec::from_iter(found.first().and_then(|location| location.node));
             if let Some(flushed) = guard.wait_for(&message.topic, nodes)
                 && !flushed.await
             {
-                return self.unreachable();
+                return UNREACHABLE;
             }
         }
         match owners.deliver_to_owner(&node, &client_id, epoch, message.clone(), id).await {
             Ok(true) => PublishOutcome::Accepted { matched: true },
-            Ok(false) => self.no_receiver(),
+            Ok(false) => PublishOutcome::NoReceiver,
             Err(error) => {
                 tracing::debug!(node = %node.0, %error, "a point-to-point message did not reach the client's node");
                 if !matches!(error, CallError::Unknown(_)) {
-                    return self.unreachable();
+                    return UNREACHABLE;
                 }
                 match self.store.status(client_id).await {
                     // The target connection ended in the meantime.
-                    Ok(now) if (now.online, now.epoch) != (true, Some(epoch)) => self.no_receiver(),
-                    Ok(_) | Err(_) => self.outcome_unknown(),
+                    Ok(now) if (now.online, now.epoch) != (true, Some(epoch)) => PublishOutcome::NoReceiver,
+                    Ok(_) | Err(_) => PublishOutcome::Failed,
                 }
             }
         }
@@ -120,6 +159,10 @@ impl PointToPoint {
         if is_republished_id(number) {
             return self.delivery.republished.lock().deliver_once(number, Receiver::Connection(connection.epoch), take);
         }
+        if is_will_id(number) {
+            let key = (number, Recipient::PointToPoint);
+            return self.delivery.recent_wills.lock().enqueue_once(key, self.lease.now(), take);
+        }
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
         let mut taken = connection.recent_message_ids.lock();
         let taken = taken.get_or_insert_default();
@@ -146,22 +189,6 @@ impl PointToPoint {
             now,
             slow,
         )
-    }
-
-    fn no_receiver(&self) -> PublishOutcome {
-        self.metrics.record_dropped(DropReason::NoReceiver);
-        PublishOutcome::NoReceiver
-    }
-
-    fn unreachable(&self) -> PublishOutcome {
-        self.metrics.record_dropped(DropReason::NoReceiver);
-        PublishOutcome::Unavailable { may_have_happened: false }
-    }
-
-    /// Returns the outcome for a message that the client may or may not have received.
-    fn outcome_unknown(&self) -> PublishOutcome {
-        self.metrics.record_dropped(DropReason::NoReceiver);
-        PublishOutcome::Failed
     }
 }
 

@@ -26,6 +26,7 @@ use crate::{
     inboxes::Inboxes,
     metrics::Metrics,
     peers::PeerClient,
+    permissions::target_client,
     publish::Publisher,
     resources::Resources,
     retained::Retained,
@@ -59,7 +60,8 @@ use tokio_util::task::TaskTracker;
 /// A will's id repeats only after 2^40 claims in one partition.
 const EPOCH_BITS: u32 = 40;
 
-/// The subscriptions that one delivery of a will covers.
+/// The recipients that one delivery of a will covers. The client that a point-to-point topic names counts as shared,
+/// because one node sends to it for the whole cluster.
 #[derive(Clone)]
 enum WillScope {
     NonShared,
@@ -188,7 +190,9 @@ impl Wills {
         term: Option<u64>,
     ) {
         let (client_id, id) = (&entry.client_id, self.id_of(partition, entry));
-        let is_kept = message.qos > QoS::AtMostOnce && self.matches_shared(client_id, &message.topic) && {
+        let needs_one_sender =
+            || target_client(&message.topic).is_some() || self.matches_shared(client_id, &message.topic);
+        let is_kept = message.qos > QoS::AtMostOnce && needs_one_sender() && {
             let (this, owner, will) = (self.clone(), client_id.clone(), message.clone());
             let dispatch = move |guard: DispatchGuard| {
                 this.deliver_to(&owner, &will, id, WillScope::Shared { _guard: Arc::new(guard) });
@@ -236,6 +240,14 @@ impl Wills {
     }
 
     fn deliver_to(self: &Arc<Self>, client_id: &ClientId, message: &Arc<Message>, id: u64, scope: WillScope) {
+        if let Some(target) = target_client(&message.topic).filter(|_| !matches!(scope, WillScope::NonShared)) {
+            let (sender, target, will) = (self.publisher.point_to_point.clone(), target.to_owned(), message.clone());
+            let guards = (self.in_flight.begin(client_id), scope.clone());
+            self.publish_tasks.spawn(async move {
+                sender.send_will(&target, &will, id).await;
+                drop(guards);
+            });
+        }
         let unrouted = &self.delivery.unrouted;
         if unrouted.pending(Some(client_id)).is_none()
             && self.try_deliver(client_id, &MessageFields::inline(message, Some(client_id)), id, &scope).is_some()

@@ -2,13 +2,13 @@
 
 use crate::{
     fakes::FakeOwners,
-    world::{World, deliveries, id, message, status},
+    world::{World, deliveries, id, message, message_at, status},
 };
 use rollcall_broker::Extensions;
 use rollcall_contracts::{CallError, StatusError};
 use rollcall_session::PublishOutcome;
-use rollcall_types::Epoch;
-use std::sync::Arc;
+use rollcall_types::{Epoch, QoS};
+use std::{sync::Arc, time::Duration};
 
 #[tokio::test]
 async fn a_p2p_message_reaches_the_local_client_and_ordinary_subscribers() {
@@ -81,4 +81,18 @@ async fn a_p2p_message_reaches_a_remote_client_but_not_an_offline_one() {
     let forbidden = world.broker.publisher.publish(b.connection(), &message("forbidden/p2p/b"), None).outcome().await;
     assert_eq!(forbidden, PublishOutcome::NotAuthorized, "as any publish");
     assert_eq!(owners.sent.lock().unwrap().len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_node_sends_a_p2p_will_and_retries_it_during_an_election() {
+    let world = World::default();
+    let (lock, will) = (world.connect("lock").await, message_at("x/p2p/lock", QoS::AtLeastOnce));
+    *world.store.status.lock().unwrap() = Some(Err(StatusError::NotReady));
+    for is_leader in [false, true] {
+        world.broker.wills.deliver_due(&id("door"), &will, is_leader);
+    }
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    *world.store.status.lock().unwrap() = Some(Ok(status(true, lock.connection().epoch().0, "here")));
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!(deliveries(lock.connection()).len(), 1);
 }

@@ -168,10 +168,8 @@ fn check(source: Source<'_>) {
             continue;
         }
         for (id, topic, is_allowed) in cases(&patterns) {
-            // The client that a point-to-point message names also gets it as a subscriber. A will reaches only
-            // subscribers.
-            let copies =
-                if names_p2p(&topic) && !matches!(way, Way::Call | Way::Will | Way::Mqtt3Will) { 2 } else { 1 };
+            // The client that a point-to-point message names also gets it as a subscriber.
+            let copies = if names_p2p(&topic) && !matches!(way, Way::Call) { 2 } else { 1 };
             let (expected, copies) = if is_allowed { (Decision::Allowed, copies) } else { (Decision::Denied, 0) };
             std::thread::scope(|scope| {
                 scope.spawn(|| assert_eq!(sender.send(way, id, &topic), expected, "{way:?} as {id} to {topic}"));
