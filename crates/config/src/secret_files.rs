@@ -56,7 +56,7 @@ fn fill_from_file(
 /// Fails if the file is unreadable, empty, too long or not text.
 fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
     let failed = |reason: String| ConfigError::SecretFile { key: named_by.to_owned(), path: path.to_owned(), reason };
-    SecretFile::open(path).and_then(|file| file.shared_key()).map(Secret::new).map_err(failed)
+    SecretFile::open(path).and_then(|file| file.without_last_line_ending()).map(Secret::new).map_err(failed)
 }
 
 /// Warns about the secrets that have white space at an end.

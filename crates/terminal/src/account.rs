@@ -32,7 +32,7 @@ impl AccountArguments {
             (None, Some(file)) => Some(
                 // A bootstrap user has the password that the node has read from such a file.
                 SecretFile::open(file)
-                    .and_then(|file| file.shared_key())
+                    .and_then(|file| file.without_last_line_ending())
                     .map_err(|reason| format!("cannot read --password-file {}: {reason}", file.display()))?,
             ),
             (given, _) => given.clone(),

@@ -46,8 +46,8 @@ impl SecretFile {
         non_empty(parse_secret(&self.0))
     }
 
-    /// Removes only the last line ending. Nodes of all releases must derive the same key from a file.
-    pub fn shared_key(&self) -> Result<String, String> {
+    /// For configuration and password files, from which all releases must read the same secret.
+    pub fn without_last_line_ending(&self) -> Result<String, String> {
         non_empty(self.0.strip_suffix('\n').map_or(&*self.0, |line| line.strip_suffix('\r').unwrap_or(line)).to_owned())
     }
 }
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_shared_key_keeps_a_blank_line_and_gets_a_warning() {
-        let key = SecretFile::read(&b"x\n\n"[..]).unwrap().shared_key().unwrap();
+        let key = SecretFile::read(&b"x\n\n"[..]).unwrap().without_last_line_ending().unwrap();
         assert_eq!((key.as_str(), secret_warning(&key).is_some(), secret_warning("x")), ("x\n", true, None));
     }
 }

@@ -105,7 +105,7 @@ impl AccessEnforcer {
     }
 
     /// Rechecks only the connections that a new block rule matches, which costs much less than [`Self::recheck_all`].
-    pub async fn recheck_blocked(&self, rule: &BlockRule, now: ClusterTime) {
+    pub async fn recheck_blocked(&self, rule: &BlockRule) {
         if rule.kind == BlockKind::ClientId && !rule.include.contains(['*', '?']) {
             if let Some(connection) = ClientId::new(&rule.include).ok().and_then(|id| self.registry.connection_of(&id))
             {
@@ -113,7 +113,8 @@ impl AccessEnforcer {
             }
             return;
         }
-        let rule = CompiledBlockRules::new([rule]);
+        // The rule is compiled without its end, so any time serves.
+        let (rule, now) = (CompiledBlockRules::new([rule]), ClusterTime(0));
         for shard in 0..self.registry.shard_count() {
             for connection in self.registry.connections_in(shard) {
                 let (id, user) = (Some(connection.client_id.as_str()), &connection.account.username);

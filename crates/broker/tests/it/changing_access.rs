@@ -4,7 +4,7 @@ use crate::world::{World, deliveries, message_at, now, requested, topics};
 use rollcall_cluster::{BlockKind, BlockRule};
 use rollcall_contracts::ClientControl;
 use rollcall_session::{CloseReason, ConnectRequest, PublishOutcome, ReasonCode, SubscribeResult, UnsubscribeResult};
-use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Message, QoS, Will};
+use rollcall_types::{ClientId, DisconnectReason, Message, QoS, Will};
 use std::sync::atomic::Ordering;
 
 fn forbid(world: &World, topic: &str) {
@@ -156,7 +156,7 @@ async fn a_new_block_rule_rechecks_only_the_connections_that_it_matches() {
         world.admission.denied.store(true, Ordering::SeqCst);
         let (name, excludes, expires_at, remark) = Default::default();
         let rule = BlockRule { name, kind, include: include.to_owned(), excludes, expires_at, remark };
-        world.broker.access.recheck_blocked(&rule, ClusterTime(0)).await;
+        world.broker.access.recheck_blocked(&rule).await;
         assert_eq!(clients.map(|client| client.connection().is_closing()), closed, "{rule:?}");
     }
 }

@@ -1,12 +1,18 @@
 //! Ends block rules, API tokens and mutes at their deadlines.
 
 use crate::{ApiToken, BlockRule, ClusterState, DURATIONS_FORMAT, EndTime, MUTE_KIND};
-use rollcall_types::ClusterTime;
+use rollcall_types::{ClusterTime, WallTime};
 
 impl ClusterState {
     #[must_use]
     pub fn deadline(&self, end: Option<EndTime>) -> Option<ClusterTime> {
         end.map(|end| self.written_offsets.deadline(end, &self.real_time))
+    }
+
+    /// Returns an end by today's wall clock, which may have jumped since the end was written.
+    #[must_use]
+    pub fn wall_time_of(&self, end: Option<EndTime>) -> Option<WallTime> {
+        Some(WallTime::from_unix_ms(self.deadline(end)?.shifted(self.real_time.offset_ms()).0))
     }
 
     #[must_use]

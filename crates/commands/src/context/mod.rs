@@ -187,7 +187,7 @@ fn secret(value: Option<&str>, file: Option<&Path>) -> Result<Option<String>, Fa
     let Some(file) = file else { return Ok(value.map(str::to_owned)) };
     Ok(Some(
         SecretFile::open(file)
-            .and_then(|file| file.shared_key())
+            .and_then(|file| file.without_last_line_ending())
             .map_err(|reason| format!("cannot read {}: {reason}", file.display()))?,
     ))
 }

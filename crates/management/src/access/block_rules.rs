@@ -30,7 +30,7 @@ fn view(state: &ClusterState, rule: &BlockRule) -> api::BlockRule {
 
 /// Returns an end by today's wall clock, so that a response can be sent back after that clock has jumped.
 pub(crate) fn shown_end(state: &ClusterState, end: Option<EndTime>) -> Option<u64> {
-    Some(state.deadline(end)?.shifted(state.real_time().offset_ms()).0)
+    state.wall_time_of(end).map(WallTime::unix_ms)
 }
 
 /// Returns the expiry time for an absolute `at` or a relative `in_s`, or `None` if neither is set.

@@ -39,7 +39,7 @@ pub(super) fn of(before: &[Policy], after: &[Policy]) -> Vec<ChangeFinding> {
         of_allows.extend(is_wider.then(|| of_allow(old, policy)));
     }
     findings.extend(of_allows.into_iter().rev());
-    findings.extend((budget == 0).then(|| not_checked(POLICIES, "", "the order of so many policies")));
+    findings.extend((budget == 0).then(|| not_checked(POLICIES, "", "the order of the policies")));
     findings
 }
 

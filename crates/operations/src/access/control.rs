@@ -55,7 +55,7 @@ impl ReplicatedAccess {
         self.accounts.refresh();
         match recheck {
             Recheck::Nothing => {}
-            Recheck::Blocked(rule) => self.broker.access.recheck_blocked(&rule, self.now()).await,
+            Recheck::Blocked(rule) => self.broker.access.recheck_blocked(&rule).await,
             Recheck::All => self.accounts.until_enforced().await,
         }
     }

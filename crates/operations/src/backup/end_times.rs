@@ -6,8 +6,7 @@ use serde_json::Value;
 
 /// Expresses the item's end by the wall clock at the time of the backup.
 pub(super) fn correct(state: &ClusterState, item: &mut RestoredItem) {
-    let offset_ms = state.real_time().offset_ms();
-    move_end(item, |end| Some(WallTime::from_unix_ms(state.deadline(end)?.shifted(offset_ms).0)));
+    move_end(item, |end| state.wall_time_of(end));
 }
 
 /// Returns the number of items that have ended since the backup. A backup from the future counts as taken now.

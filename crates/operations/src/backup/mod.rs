@@ -6,4 +6,5 @@ mod end_times;
 mod in_transit;
 mod integrations;
 pub(crate) mod restore;
+mod upload;
 mod warnings;

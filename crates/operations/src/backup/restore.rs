@@ -10,10 +10,13 @@
 //!
 //! Uploading the same file again resumes an aborted restore.
 
-use crate::backup::{end_times, integrations, warnings};
-use bytes::Bytes;
+use crate::backup::{
+    end_times, integrations,
+    upload::{PartStream, decode_blocking},
+    warnings,
+};
 use rand::Rng as _;
-use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader};
+use rollcall_backup::{BackupHeader, BackupPart};
 use rollcall_cluster::{
     Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, DURATIONS_FORMAT, FIRST_ADOPTED_FORMAT,
     LivenessChange, RestoreStep,
@@ -82,7 +85,7 @@ impl RestoreJob {
         file: Box<dyn ChunkStream>,
         options: RestoreOptions,
     ) -> Result<RestoreSummary, RestoreError> {
-        let mut parts = PartStream { file, reader: BackupReader::default() };
+        let mut parts = PartStream::new(file);
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
@@ -449,76 +452,6 @@ impl RestoreJob {
                 // The group has shut down, so the node is stopping too.
                 return std::future::pending().await;
             }
-        }
-    }
-}
-
-/// Runs `work` on a blocking thread, because decoding time grows with the size of the state.
-async fn decode_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, RestoreError> {
-    let done = tokio::task::spawn_blocking(work).await.map_err(|_| RestoreError::Unavailable)?;
-    done.map_err(|error| {
-        // The state cannot be decoded although its checksum is valid, so a newer release must have written it.
-        tracing::warn!(error, "cannot decode a group's state in the backup");
-        RestoreError::NewerRelease
-    })
-}
-
-/// Splits an uploaded backup file into its parts.
-struct PartStream {
-    file: Box<dyn ChunkStream>,
-    reader: BackupReader,
-}
-
-impl PartStream {
-    /// Returns the next part, or `None` after the end of the file.
-    async fn next(&mut self) -> Result<Option<BackupPart>, RestoreError> {
-        loop {
-            if let Some(part) = self.reader.next_part().map_err(to_restore_error)? {
-                return Ok(Some(part));
-            }
-            match self.file.next().await {
-                Some(Ok(piece)) => self.push(&piece),
-                Some(Err(_)) => return Err(RestoreError::Truncated),
-                None => return self.reader.finish().map(|()| None).map_err(to_restore_error),
-            }
-        }
-    }
-
-    fn push(&mut self, piece: &Bytes) {
-        self.reader.push(piece);
-    }
-}
-
-fn to_restore_error(error: BackupFileError) -> RestoreError {
-    match error {
-        BackupFileError::NotABackup => RestoreError::NotABackup,
-        BackupFileError::UnsupportedVersion { .. } => RestoreError::NewerRelease,
-        BackupFileError::Truncated => RestoreError::Truncated,
-        BackupFileError::Damaged { .. } | BackupFileError::OutOfOrder { .. } | BackupFileError::TrailingData => {
-            RestoreError::Damaged
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_backup_file_error_maps_to_a_rejection() {
-        let place = String::new();
-        let flaws = [
-            (BackupFileError::NotABackup, RestoreError::NotABackup),
-            (BackupFileError::UnsupportedVersion { found: 9 }, RestoreError::NewerRelease),
-            (BackupFileError::Truncated, RestoreError::Truncated),
-            (BackupFileError::Damaged { place: place.clone() }, RestoreError::Damaged),
-            (BackupFileError::OutOfOrder { found: place.clone(), wanted: place }, RestoreError::Damaged),
-            (BackupFileError::TrailingData, RestoreError::Damaged),
-        ];
-        for (flaw, refusal) in flaws {
-            assert_eq!(to_restore_error(flaw), refusal);
         }
     }
 }
