@@ -108,16 +108,16 @@ fn add(Change { of: arguments, dry_run }: &Change<AddArguments>) -> Result<(), F
     });
     // Replacing a rule would silently unblock the clients that it matches.
     let only_new = [("If-None-Match", "*")];
-    if *dry_run {
-        return dry_run_put(api, &path(name), &only_new, &body.to_string());
-    }
-    let sent = Api::new(api)?.send(Method::Put, &path(name), &only_new, &body.to_string());
-    let rule = sent.map_err(|failure| match failure.messages() {
+    let explain = |failure: Failure| match failure.messages() {
         [why] if why.starts_with("412") => {
             Failure::new(format!("412: block rule {} already exists; remove it first", printable(name)))
         }
         _ => failure,
-    })?;
+    };
+    if *dry_run {
+        return dry_run_put(api, &path(name), &only_new, &body.to_string()).map_err(explain);
+    }
+    let rule = Api::new(api)?.send(Method::Put, &path(name), &only_new, &body.to_string()).map_err(explain)?;
     match api.json {
         true => output::json(String::from_utf8_lossy(&rule)),
         false => output::line(format_args!("block rule {} is added", printable(name))),

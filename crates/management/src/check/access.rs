@@ -1,11 +1,14 @@
 //! Finds the access that changes of roles, block rules and certificates grant or withdraw.
 
-use super::{ChangeSet, change_set::TrustChange, patterns, quoted};
+use super::{
+    ChangeSet,
+    change_set::TrustChange,
+    patterns::{self, BLOCK_RULES},
+    quoted,
+};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{BlockRule, Role};
 use rollcall_manifest::USERS;
-
-pub(super) const BLOCK_RULES: &str = "block-rules";
 
 pub(super) fn of(changes: &ChangeSet) -> Vec<ChangeFinding> {
     let mut findings: Vec<_> = changes.roles.iter().map(|(name, roles)| of_role(name, *roles)).collect();

@@ -1,6 +1,6 @@
 //! Counts the connections, subscriptions and sessions that a change cuts off or deletes.
 
-use super::{ChangeSet, Live, QUOTED_MAX, access::BLOCK_RULES, devices::literal_prefix, not_checked, quoted};
+use super::{ChangeSet, Live, QUOTED_MAX, devices::literal_prefix, not_checked, patterns::BLOCK_RULES, quoted};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{BlockKind, CompiledBlockRules, ProposedPolicies, Role};
 use rollcall_contracts::{

@@ -4,6 +4,7 @@ use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{Action, Effect, MOSQUITTO_VARIABLE_HINT, Policy, unreachable_policies};
 use rollcall_manifest::POLICIES;
 
+pub(super) const BLOCK_RULES: &str = "block-rules";
 const BROKER_PREFIXES: [&str; 3] = ["$events/", "$rollcall-alerts/", "$SYS/"];
 
 pub(super) fn of_policies(list: &[Policy]) -> Vec<ChangeFinding> {
@@ -52,9 +53,9 @@ fn of_policy(policy: &Policy) -> Vec<ChangeFinding> {
 /// Warns about a single pattern that was probably meant as a list, has the syntax of another tool, or was copied
 /// with padding.
 pub(super) fn of_text(section: &str, name: &str, field: &str, text: &str) -> Option<ChangeFinding> {
-    if has_foreign_placeholder(text) {
+    if has_foreign_placeholder(text) || (section == BLOCK_RULES && text.contains("${")) {
         let message =
-            format!("{text:?} is matched literally; where variables apply, they are ${{ClientId}} and ${{Username}}");
+            format!("{text:?} is matched literally; policies have the variables ${{ClientId}} and ${{Username}}");
         return Some(ChangeFinding::warning("literal_placeholder", section, name, message).in_field(field));
     }
     // Commas belong to a certificate's subject, and to `substring(0,4)`.
@@ -63,7 +64,10 @@ pub(super) fn of_text(section: &str, name: &str, field: &str, text: &str) -> Opt
     } else if text.trim() != text || text.contains(['\u{feff}', '\u{200b}']) {
         "is matched with its spaces and invisible characters"
     } else if text.starts_with('^')
-        || [".*$", ".+", "\\d", "[0-9]", "[a-z]"].into_iter().any(|part| text.contains(part))
+        || [".+", "\\d", "\\w", "[0-9]", "[a-z]", "|"].into_iter().any(|part| text.contains(part))
+        // `site.*` is an ordinary pattern for dotted names.
+        || [".*$", "-.*", "_.*", "/.*"].into_iter().any(|part| text.contains(part))
+        || text.starts_with(".*")
     {
         "is matched as a pattern with wildcards, not as a regular expression"
     } else {
@@ -91,6 +95,9 @@ mod tests {
             (Action::Sub, "a/{{ client_id }}", "literal_placeholder"),
             (Action::Sub, "a/$username", "literal_placeholder"),
             (Action::Sub, "^t.*$", "literal_text"),
+            (Action::Sub, "truck-.*", "literal_text"),
+            (Action::Sub, "a|b", "literal_text"),
+            (Action::Sub, "site.*", ""),
             (Action::Sub, "a,b", "literal_text"),
             (Action::Sub, " a", "literal_text"),
             (Action::Sub, "$SYS/#", ""),
