@@ -42,6 +42,19 @@ pub struct HeldClaim {
     /// Replaces the default reason until the CONNECT is accepted.
     drop_reason: Option<DisconnectReason>,
     late_wills: Option<Arc<PreviousWills>>,
+    own_will: Option<OwnWill>,
+}
+
+/// What the node remembers of a connection's will, which the partition stores.
+pub(super) struct OwnWill {
+    retained_topic: Option<Box<str>>,
+}
+
+impl OwnWill {
+    pub(super) fn of(request: &ConnectRequest) -> Option<Self> {
+        let message = &request.will.as_ref()?.message;
+        Some(OwnWill { retained_topic: message.retain.then(|| message.topic.as_str().into()) })
+    }
 }
 
 impl Connector {
@@ -144,7 +157,15 @@ impl Drop for UnattachedClaim<'_> {
 
 impl HeldClaim {
     pub(crate) fn new(connector: Arc<Connector>, connection: Arc<Connection>, session_present: bool) -> Self {
-        HeldClaim { connector, connection, session_present, released: false, drop_reason: None, late_wills: None }
+        HeldClaim {
+            connector,
+            connection,
+            session_present,
+            released: false,
+            drop_reason: None,
+            late_wills: None,
+            own_will: None,
+        }
     }
 
     pub(super) fn with_drop_reason(mut self, reason: Option<DisconnectReason>) -> Self {
@@ -152,9 +173,21 @@ impl HeldClaim {
         self
     }
 
-    pub(super) fn with_late_wills(mut self, wills: Option<Arc<PreviousWills>>) -> Self {
-        self.late_wills = wills;
+    pub(super) fn with_wills(mut self, own: Option<OwnWill>, late: Option<Arc<PreviousWills>>) -> Self {
+        (self.own_will, self.late_wills) = (own, late);
         self
+    }
+
+    #[must_use]
+    pub fn has_will(&self) -> bool {
+        self.own_will.is_some()
+    }
+
+    /// Waits until the retained messages that the will is to replace are committed. At QoS 0, no outcome covers them.
+    pub async fn flush_will_topic(&self) {
+        if let Some(OwnWill { retained_topic: Some(topic) }) = &self.own_will {
+            self.connector.wills.retained.flush(Some(topic)).await;
+        }
     }
 
     /// Returns a future if the will of a previous connection may not be published yet. The caller must await it

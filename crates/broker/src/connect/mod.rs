@@ -18,7 +18,7 @@ use crate::{
         authorize::{ConnectAuthorizer, enhanced::VerifiedAccount},
         auto_subscribe::AutoSubscriber,
         flapping::FlappingLimit,
-        held_claim::{HeldClaim, UnattachedClaim, will_discarding_reason},
+        held_claim::{HeldClaim, OwnWill, UnattachedClaim, will_discarding_reason},
         inbox::{IMPORTED_SESSION_EPOCH, InboxAttacher},
         read_checks::ReadCheckSelector,
         takeover::TakeoverCoordinator,
@@ -268,7 +268,7 @@ impl Connector {
         let granted = self.claim(&client_id, || self.claim_details(&request, &account, peer)).await;
         let granted = granted.map_err(refusal_for_claim_error)?;
         let previous_wills = self.wills.previous_wills(&client_id, &granted, request.will.as_ref());
-        let discard = will_discarding_reason(&request);
+        let (own_will, discard) = (OwnWill::of(&request), will_discarding_reason(&request));
         drop(request);
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
@@ -357,7 +357,7 @@ impl Connector {
             self.attacher.finish_attach(&connection, &inbox);
         }
         self.confirm_still_serving(connection, session_present, &granted, incarnation, discard)
-            .map(|held| held.with_late_wills(late_wills))
+            .map(|held| held.with_wills(own_will, late_wills))
     }
 
     /// Logs the addresses that compete for a client id, at most once a minute per id.

@@ -84,7 +84,7 @@ pub struct Wills {
     delivery: Arc<LocalDelivery>,
     shared: Arc<SharedDispatcher>,
     claims: Arc<ClaimTracker>,
-    retained: Arc<Retained>,
+    pub(crate) retained: Arc<Retained>,
     publisher: Arc<Publisher>,
     evaluator: Arc<ConditionEvaluator>,
     in_flight: InFlightWills,

@@ -3,14 +3,21 @@
 //! closes.
 
 use crate::{
-    connection::{Engine, pending_step::PendingStep, publish_outcomes::PendingOutcomes},
+    connection::{
+        Engine, pending_step::PendingStep, publish_outcomes::PendingOutcomes, read_ahead::DRAIN_STALL_TIMEOUT_MS,
+    },
     metrics::ConnectFailureCause,
     refused::{self, ConnectFailure},
 };
 use rollcall_broker::{Broker, Connection, HeldClaim, PublishProgress};
 use rollcall_session::{DisconnectPacket, DisconnectPlan, PublishOutcome};
 use rollcall_types::DisconnectReason;
-use std::time::Duration;
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    task::{Poll, ready},
+    time::Duration,
+};
 use tokio::time::timeout;
 
 /// How long the socket stays open after a client's DISCONNECT while the release of the claim is committed.
@@ -26,6 +33,7 @@ impl Engine {
         let was_open = !self.outbound.io.is_closed();
         let is_waiting = matches!(self.pending_step.as_deref(), Some(PendingStep::PreviousWill { .. }))
             || self.throttled.as_ref().is_some_and(|throttled| throttled.receipt().is_some());
+        let has_stalled = self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_discarding());
         let unprocessed = self.read_ahead.take().map_or(0, |ahead| ahead.unprocessed_publishes());
         self.broker.publisher.count_unprocessed(unprocessed + u64::from(is_waiting));
         // Fail the publish that waits for a retry or a will, because others may be queued behind it. It reached no
@@ -54,6 +62,10 @@ impl Engine {
             (_, denial) => denial,
         };
         self.outbound.gate.close();
+        if matches!(ending.reason, DisconnectReason::ConnectionLost | DisconnectReason::NormalWithWill) && !has_stalled
+        {
+            Box::pin(self.complete_publishes_before_will()).await;
+        }
         if ending.reason.is_client_initiated()
             && let Some(held) = self.claim.take()
         {
@@ -101,6 +113,45 @@ impl Engine {
                     ConnectFailure { cause, detail: ending.reason_string.to_owned(), address: self.peer.address };
                 refused::record(&self.broker, ended, self.connecting_client.as_deref(), denial);
             }
+        }
+    }
+
+    /// The will would overtake the publishes in flight, or make an inbox reject them as stale.
+    async fn complete_publishes_before_will(&mut self) {
+        let Some(held) = self.claim.as_ref().filter(|held| held.has_will()) else { return };
+        let connection = held.connection();
+        self.closing.ignore_earlier();
+        if !connection.has_lease() || connection.is_closing() {
+            return;
+        }
+        let completed = poll_fn(|cx| {
+            while let Some(PendingStep::Publish { steps, receipt, .. }) = self.pending_step.as_deref_mut() {
+                match ready!(Pin::new(&mut *steps).poll(cx)) {
+                    PublishProgress::Preparing(next) => *steps = next,
+                    dispatched => {
+                        if let Some(receipt) = *receipt {
+                            self.pending_outcomes.enqueue(receipt, dispatched);
+                        }
+                        self.pending_step = None;
+                    }
+                }
+            }
+            while !self.pending_outcomes.is_empty() {
+                let (receipt, outcome) = ready!(self.pending_outcomes.poll_next(cx));
+                self.broker.publisher.record_late_outcome(connection, receipt, outcome);
+            }
+            Poll::Ready(())
+        });
+        let stored = async {
+            completed.await;
+            held.flush_will_topic().await;
+        };
+        tokio::select! {
+            biased;
+            _ = timeout(Duration::from_millis(DRAIN_STALL_TIMEOUT_MS), stored) => {}
+            // A takeover or a kick waits for this connection.
+            _ = poll_fn(|cx| connection.poll_signal(cx)) => {}
+            () = self.closing.wait() => {}
         }
     }
 

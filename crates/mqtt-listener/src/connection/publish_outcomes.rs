@@ -41,10 +41,14 @@ impl PendingOutcomes {
         match published {
             PublishProgress::Complete(verdict) if self.0.is_empty() => Some(verdict),
             published => {
-                self.0.push_back((receipt, published));
+                self.enqueue(receipt, published);
                 None
             }
         }
+    }
+
+    pub(crate) fn enqueue(&mut self, receipt: Receipt, published: PublishProgress) {
+        self.0.push_back((receipt, published));
     }
 
     /// Polls for the outcome of the oldest publish.

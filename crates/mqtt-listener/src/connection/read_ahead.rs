@@ -28,7 +28,7 @@ const CHECK_INTERVAL_MS: u64 = 250;
 const STALL_TIMEOUT_MS: u64 = 10_000;
 /// The packets of a client that has left are processed for this long, and one of them may wait this long.
 const DRAIN_TIMEOUT_MS: u64 = 5_000;
-const DRAIN_STALL_TIMEOUT_MS: u64 = 2_000;
+pub(super) const DRAIN_STALL_TIMEOUT_MS: u64 = 2_000;
 /// The same for a client that is not throttled and may have sent DISCONNECT. It will not send its messages again, so
 /// one of them may wait for [`STALL_TIMEOUT_MS`].
 const ORDERLY_DRAIN_TIMEOUT_MS: u64 = 30_000;

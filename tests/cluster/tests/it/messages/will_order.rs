@@ -1,7 +1,10 @@
-//! A will precedes the messages of the client's next connection, also when the client reconnects at once.
+//! A will follows the messages of its own connection, and precedes those of the client's next one.
 
 use super::retained::retained;
-use crate::{common::next_message, inboxes::devices::arrive};
+use crate::{
+    common::{next_message, next_text},
+    inboxes::devices::{arrive, persistent, subscribed},
+};
 use rollcall_test_cluster::mqtt::{Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options};
 use std::{collections::BTreeSet, thread, time::Duration};
@@ -43,4 +46,21 @@ fn a_retained_will_never_replaces_the_message_of_the_next_connection() {
     }
     let states = retained(cluster, 0, "late", DEVICES);
     assert_eq!(states.values().filter(|state| *state == b"online").count(), DEVICES);
+}
+
+#[test]
+fn a_will_follows_the_unacknowledged_message_of_its_own_connection() {
+    let cluster = &Cluster::beside_others();
+    let mut backend = subscribed(cluster, 0, &persistent(Version::V5, "backend"), "state", 1);
+    for (topic, retain) in [("state", false), ("state", true), ("state/p2p/backend", false)] {
+        for device in 0..12 {
+            let connect = user_connect(Version::V5, &format!("plug-{device}")).will(topic, "offline", 1, retain);
+            let (mut plug, _) = arrive(cluster, device % 3, &connect);
+            plug.begin_publish(topic, b"online", retain).unwrap();
+            plug.finish_sending();
+            for expected in ["online", "offline"] {
+                assert_eq!(next_text(&mut backend, TIMEOUT), expected, "{topic} of device {device}");
+            }
+        }
+    }
 }
