@@ -61,7 +61,12 @@ impl Pattern {
                     Some('x') if rest.as_str().starts_with('{') => _ = rest.find(|next| *next == '}'),
                     _ => {}
                 },
-                '[' | ']' => in_class = next == '[',
+                '[' if in_class && rest.as_str().starts_with(':') => _ = rest.find(|next| *next == ']'),
+                '[' if !in_class => {
+                    let class = rest.as_str().strip_prefix('^').unwrap_or(rest.as_str());
+                    (rest, in_class) = (class.strip_prefix(']').unwrap_or(class).chars(), true);
+                }
+                ']' => in_class = false,
                 '(' if !in_class => {
                     let flags = rest.as_str().strip_prefix('?').unwrap_or_default();
                     is_extended |= flags.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'x');
@@ -174,8 +179,8 @@ mod tests {
     #[test]
     fn constructs_with_another_meaning_in_pcre_are_named() {
         let differs = |pattern| Pattern::compile(pattern).unwrap().dialect_difference().is_some();
-        assert_eq!([r"a++", r"a{2}+", r"[\v]", r"(?ix)[a b]"].map(differs), [true; 4]);
-        assert_eq!([r"\++", r"[*+]+", r"\\v", r"[a b]", r"(?x)a b", r"\x{41}+"].map(differs), [false; 6]);
+        assert_eq!([r"a++", r"a{2}+", r"[\v]", r"(?ix)[[:alpha:] ]"].map(differs), [true; 4]);
+        assert_eq!([r"\++", r"[][:alnum:]*+]+", r"\\v", r"[a b]", r"(?x)a b", r"\x{41}+"].map(differs), [false; 6]);
     }
 
     #[test]
