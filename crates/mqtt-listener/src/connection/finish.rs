@@ -9,7 +9,7 @@ use crate::{
     metrics::ConnectFailureCause,
     refused::{self, ConnectFailure},
 };
-use rollcall_broker::{Broker, Connection, HeldClaim, PublishProgress};
+use rollcall_broker::{Broker, Connection, ConnectionSignal, HeldClaim, PublishProgress};
 use rollcall_session::{DisconnectPacket, DisconnectPlan, PublishOutcome};
 use rollcall_types::DisconnectReason;
 use std::{
@@ -62,8 +62,8 @@ impl Engine {
             (_, denial) => denial,
         };
         self.outbound.gate.close();
-        if matches!(ending.reason, DisconnectReason::ConnectionLost | DisconnectReason::NormalWithWill) && !has_stalled
-        {
+        let will_waits = ending.triggers_will && !has_stalled;
+        if will_waits && ending.reason.is_client_initiated() {
             Box::pin(self.complete_publishes_before_will()).await;
         }
         if ending.reason.is_client_initiated()
@@ -84,6 +84,9 @@ impl Engine {
             if !self.closed.wait(CLOSE_TIMEOUT).await {
                 tracing::error!("a socket did not close");
             }
+        }
+        if will_waits {
+            Box::pin(self.complete_publishes_before_will()).await;
         }
         if let Some(held) = self.claim.take() {
             held.route_waiting_messages(ending.reason).await;
@@ -142,6 +145,9 @@ impl Engine {
             }
             Poll::Ready(())
         });
+        // A takeover or a kick waits for this connection.
+        let close_requested =
+            async { while !matches!(poll_fn(|cx| connection.poll_signal(cx)).await, ConnectionSignal::Close(_)) {} };
         let stored = async {
             completed.await;
             held.flush_will_topic().await;
@@ -149,8 +155,7 @@ impl Engine {
         tokio::select! {
             biased;
             _ = timeout(Duration::from_millis(DRAIN_STALL_TIMEOUT_MS), stored) => {}
-            // A takeover or a kick waits for this connection.
-            _ = poll_fn(|cx| connection.poll_signal(cx)) => {}
+            () = close_requested => {}
             () = self.closing.wait() => {}
         }
     }

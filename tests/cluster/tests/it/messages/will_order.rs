@@ -57,7 +57,10 @@ fn a_will_follows_the_unacknowledged_message_of_its_own_connection() {
             let connect = user_connect(Version::V5, &format!("plug-{device}")).will(topic, "offline", 1, retain);
             let (mut plug, _) = arrive(cluster, device % 3, &connect);
             plug.begin_publish(topic, b"online", retain).unwrap();
-            plug.finish_sending();
+            match device % 2 {
+                0 => plug.finish_sending(),
+                _ => plug.publish("invalid/#", b"").unwrap(),
+            }
             for expected in ["online", "offline"] {
                 assert_eq!(next_text(&mut backend, TIMEOUT), expected, "{topic} of device {device}");
             }
