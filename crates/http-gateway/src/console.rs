@@ -51,6 +51,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "api/polling.js" SCRIPT,
     "api/search.js" SCRIPT,
     "api/session.js" SCRIPT,
+    "api/sign_in.js" SCRIPT,
     "api/streams.js" SCRIPT,
     "styles/colours.css" CSS,
     "styles/content.css" CSS,

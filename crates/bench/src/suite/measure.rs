@@ -2,8 +2,9 @@
 
 use super::{
     cases::{Case, Figure, Load},
+    deployment::Deployment,
     generator::Generator,
-    subjects::{Deployment, rollcall_command},
+    subjects::rollcall_command,
     users::DEVICES,
 };
 use crate::process_usage::Usage;

@@ -2,6 +2,7 @@
 //! rounds, and prints the table of `docs/benchmarks.md`.
 
 mod cases;
+mod deployment;
 mod generator;
 mod measure;
 mod peers;

@@ -2,8 +2,8 @@
 
 use super::{
     cases::Layout,
+    deployment::{Deployment, find_in_path, responds_ok},
     processes::Processes,
-    subjects::{Deployment, find_in_path, responds_ok},
     users::{self, LOGIN},
 };
 use rollcall_client::mqtt::{Connect, MqttConnection, Version};

@@ -2,26 +2,23 @@
 
 use super::{
     cases::{Case, Layout, Load},
+    deployment::{Deployment, find_in_path, responds_ok},
     peers,
     processes::Processes,
     users::{self, LOGIN},
 };
 use crate::arguments::{BenchSuiteArguments, Shape};
-use rollcall_client::http::HttpConnection;
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::Value;
 use std::{
     env,
-    net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
 };
 
 pub(super) const THIS_PROGRAM: &str = "Rollcall";
 /// High enough to reject nothing, so that the figures include the cost of the quota.
 const MESSAGES_PER_SECOND: u32 = 30_000_000;
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
@@ -38,24 +35,6 @@ enum Kind {
 pub(super) struct Subject {
     kind: Kind,
     program: PathBuf,
-}
-
-/// A running subject.
-pub(super) struct Deployment {
-    pub(super) processes: Processes,
-    /// One for each node.
-    pub(super) pids: Vec<u32>,
-    pub(super) mqtt: Vec<SocketAddr>,
-    pub(super) http: Vec<SocketAddr>,
-    pub(super) login: Option<(&'static str, &'static str)>,
-    /// The CPU time of all nodes without load, in microseconds per second, once it is measured.
-    pub(super) idle_cpu_us: Option<f64>,
-}
-
-impl Deployment {
-    pub(super) fn new(processes: Processes, pids: Vec<u32>, mqtt: Vec<SocketAddr>) -> Deployment {
-        Deployment { processes, pids, mqtt, http: Vec::new(), login: None, idle_cpu_us: None }
-    }
 }
 
 impl Subject {
@@ -132,12 +111,6 @@ fn resolve(option: &str, path: &Path) -> Result<PathBuf, Failure> {
     path.canonicalize().map_err(|error| Failure::io(format_args!("{option} {}", path.display()), &error))
 }
 
-pub(super) fn find_in_path(name: &str) -> Option<PathBuf> {
-    let folders = env::var_os("PATH")?;
-    let found = env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())?;
-    std::path::absolute(found).ok()
-}
-
 /// Returns a command that the caller's `ROLLCALL_*` variables do not configure.
 pub(super) fn rollcall_command(program: &Path) -> Command {
     let mut command = Command::new(program);
@@ -181,11 +154,4 @@ async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout
         }
     }
     Ok(Deployment { http, login: Some(LOGIN), ..Deployment::new(processes, pids, mqtt) })
-}
-
-pub(super) async fn responds_ok(address: SocketAddr, path: &str) -> bool {
-    let deadline = Instant::now() + PROBE_TIMEOUT;
-    let Ok(mut connection) = HttpConnection::open(address, deadline).await else { return false };
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n");
-    connection.exchange(request.as_bytes(), deadline).await.is_ok_and(|response| response.status == 200)
 }

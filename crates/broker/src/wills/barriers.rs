@@ -4,7 +4,7 @@
 //! a QoS 0 will and precedes the client's QoS 0 messages in the same stream. If the will is in an inbox, the marker
 //! makes the subscriber's session hold back later messages until it has read the inbox up to its current end.
 
-use crate::wills::{Wills, reconnect::PUBLISH_DELAY_MAX};
+use crate::wills::{Wills, guard::PUBLISH_DELAY_MAX};
 use rollcall_contracts::{FanOut, NodeDelivery, mutants::Mutant};
 use rollcall_routing::IgnoreConditions;
 use rollcall_types::{ClientId, Destination, Message, MessageProperties, QoS};

@@ -1,10 +1,7 @@
 //! Flushes a will on the nodes that had no subscriber for it at the CONNECT, when they are about to receive a message of
 //! the new connection. A node that lags behind the feed could otherwise deliver "online" and then the old will.
 
-use crate::wills::{
-    progress::WillProgress,
-    reconnect::{OTHER_TOPICS_DELAY_MAX, PUBLISH_DELAY_MAX},
-};
+use crate::wills::progress::WillProgress;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::{WillGuard, mutants::Mutant};
@@ -19,6 +16,11 @@ use std::{
 };
 use tokio::time::{Instant, timeout};
 
+/// How long after the claim messages on other topics wait. It outlasts a failed node's default lease, but a group without
+/// a quorum must not stop messages that do not need it.
+pub(super) const OTHER_TOPICS_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The connection is closed if a PUBLISH on the will's topic has waited this long.
+pub(super) const PUBLISH_DELAY_MAX: Duration = Duration::from_secs(30);
 const GUARD_DURATION: Duration = Duration::from_millis(RECENT_WILL_MS);
 
 pub(super) struct FlushGuard {

@@ -11,7 +11,7 @@
 
 use crate::wills::{
     Wills,
-    guard::FlushGuard,
+    guard::{FlushGuard, OTHER_TOPICS_DELAY_MAX, PUBLISH_DELAY_MAX},
     pending::{DueWill, PendingWills},
     progress::FLUSH_TIMEOUT,
     takeover::UnconfirmedWills,
@@ -31,11 +31,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The maximum delay of a CONNACK. Rejecting the client instead would make yet another will due.
 const CONNACK_DELAY_MAX: Duration = Duration::from_secs(2);
-/// How long after the claim messages on other topics wait. It outlasts a failed node's default lease, but a group without
-/// a quorum must not stop messages that do not need it.
-pub(super) const OTHER_TOPICS_DELAY_MAX: Duration = Duration::from_secs(10);
-/// The connection is closed if a PUBLISH on the will's topic has waited this long.
-pub(super) const PUBLISH_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a request about a single will waits. It is short, because few such requests run at one time.
 const SINGLE_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 const ROUTES_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -1,13 +1,20 @@
 //! The options of the management subcommands.
 
-use super::{
-    findings::Change,
-    search_options::{ClientSearchOptions, SessionSearchOptions},
-};
+use super::search_options::{ClientSearchOptions, SessionSearchOptions};
 use crate::context::HttpLoginArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_api_model::Role;
 use std::{net::IpAddr, path::PathBuf};
+
+// The options of a command that changes a setting. A doc comment would replace the command's help.
+#[derive(Args, Debug)]
+pub struct Change<T: Args> {
+    /// Change nothing; report what the change would open, cut off or delete.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) of: T,
+}
 
 #[derive(Args, Debug)]
 pub(crate) struct ManagementArguments {

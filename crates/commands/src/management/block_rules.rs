@@ -2,9 +2,9 @@
 
 use super::{
     Api, Method,
-    arguments::{ListArguments, ManagementArguments},
-    findings::{Change, dry_run_delete, dry_run_put},
-    history::parse_duration_ms,
+    arguments::{Change, ListArguments, ManagementArguments},
+    duration::parse_duration_ms,
+    findings::{dry_run_delete, dry_run_put},
     received::Received,
     table::{cells, table, time},
 };

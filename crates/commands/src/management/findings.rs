@@ -1,7 +1,6 @@
 //! Prints what a node reports about a change, and sends dry runs. The commands do not check changes themselves.
 
 use super::{Api, Method, arguments::ManagementArguments};
-use clap::Args;
 use rollcall_api_model::{ChangeFinding, DRY_RUN_PREFIX, DryRun, FINDINGS_HEADER, Resource};
 use rollcall_terminal::{
     failure::Failure,
@@ -13,16 +12,6 @@ use ureq::http::HeaderMap;
 
 /// Further notes are only counted. `--json` has them all.
 const NOTES_PRINTED_MAX: usize = 20;
-
-// The options of a command that changes a setting. A doc comment would replace the command's help.
-#[derive(Args, Debug)]
-pub struct Change<T: Args> {
-    /// Change nothing; report what the change would open, cut off or delete.
-    #[arg(long)]
-    pub(super) dry_run: bool,
-    #[command(flatten)]
-    pub(super) of: T,
-}
 
 /// The findings in the response headers that a client has received.
 #[derive(Clone, Default)]

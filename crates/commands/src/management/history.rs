@@ -3,6 +3,7 @@
 use super::{
     Api,
     arguments::ManagementArguments,
+    duration::parse_duration_ms,
     received::{List, Received},
     table::{optional, table, time},
 };
@@ -83,15 +84,6 @@ pub struct ConnectionsArguments {
     client_id: String,
     #[command(flatten)]
     range: RangeArguments,
-}
-
-pub(super) fn parse_duration_ms(text: &str) -> Result<u64, &'static str> {
-    let in_unit =
-        |(unit, seconds): (char, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds * 1_000);
-    [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)]
-        .into_iter()
-        .find_map(in_unit)
-        .ok_or("expected a number and s, m, h or d")
 }
 
 impl RangeArguments {

@@ -11,6 +11,7 @@ mod client_details;
 pub mod clients;
 mod dead_letters;
 pub mod devices;
+mod duration;
 mod findings;
 pub mod fleets;
 pub mod history;

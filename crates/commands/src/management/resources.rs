@@ -2,8 +2,8 @@
 
 use super::{
     Api, Method,
-    arguments::{ListArguments, ManagementArguments},
-    findings::{Change, dry_run_delete, dry_run_put},
+    arguments::{Change, ListArguments, ManagementArguments},
+    findings::{dry_run_delete, dry_run_put},
     json_file,
     received::Received,
     table::table,

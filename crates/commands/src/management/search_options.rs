@@ -1,6 +1,6 @@
 //! The options with which `rollcall clients`, `sessions list` and `subscriptions find` search the cluster.
 
-use super::history::parse_duration_ms;
+use super::duration::parse_duration_ms;
 use clap::Args;
 use std::time::{SystemTime, UNIX_EPOCH};
 

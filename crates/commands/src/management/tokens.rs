@@ -3,7 +3,7 @@
 use super::{
     Api, Method,
     arguments::{ListArguments, ManagementArguments},
-    history::parse_duration_ms,
+    duration::parse_duration_ms,
     received::Received,
     table::{cells, table, time},
 };

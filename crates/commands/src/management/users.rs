@@ -3,10 +3,10 @@
 use super::{
     Api, Method,
     arguments::{
-        NamedArguments, NewPasswordArguments, UserAddArguments, UserListArguments, UserPasswordArguments,
+        Change, NamedArguments, NewPasswordArguments, UserAddArguments, UserListArguments, UserPasswordArguments,
         UserRoleArguments, UsersCommand,
     },
-    findings::{Change, dry_run_delete, dry_run_put},
+    findings::{dry_run_delete, dry_run_put},
     listing::parameters,
     received::Received,
 };

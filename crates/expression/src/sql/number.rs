@@ -1,6 +1,5 @@
 //! Parses decimal numbers and compares integers with floats without rounding.
 
-use super::value::Value;
 use std::cmp::Ordering;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -36,13 +35,6 @@ impl Number {
             (Number::Float(left), Number::Float(right)) => left.partial_cmp(&right),
             (Number::Integer(left), Number::Float(right)) => compare_mixed(left, right),
             (Number::Float(left), Number::Integer(right)) => compare_mixed(right, left).map(Ordering::reverse),
-        }
-    }
-
-    pub(super) fn into_value(self) -> Value<'static> {
-        match self {
-            Number::Integer(integer) => Value::Integer(integer),
-            Number::Float(float) => Value::Float(float),
         }
     }
 }

@@ -33,6 +33,15 @@ pub enum Value<'a> {
     Composite,
 }
 
+impl Number {
+    pub(super) fn into_value(self) -> Value<'static> {
+        match self {
+            Number::Integer(integer) => Value::Integer(integer),
+            Number::Float(float) => Value::Float(float),
+        }
+    }
+}
+
 impl Value<'_> {
     pub(super) fn borrowed(&self) -> Value<'_> {
         match self {

@@ -1,6 +1,7 @@
 // The frame around every view: navigation, the client search, the user's controls, dialogs and toasts.
 
-import { loadRole, signOut } from "./api/session.js";
+import { signOut } from "./api/session.js";
+import { loadRole } from "./api/sign_in.js";
 import { href, navigate, route } from "./router.js";
 import { nextTheme, theme } from "./theme.js";
 import { DialogHost } from "./ui/dialog.js";

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use rollcall_filters::SubscriptionTable;
 use rollcall_types::{ConditionId, LogIndex, QoS, join_condition};
 
-use super::filter_index::Options;
 use super::inbox::Slot;
+use super::options::Options;
 use super::subscribed::StoredSubscription;
 use crate::query::Route;
 

@@ -7,8 +7,8 @@ use rollcall_filters::SubscriptionTable;
 use rollcall_types::{ClientId, ConditionId, LogIndex, NodeId, QoS, join_condition, split_shared};
 
 use super::conditions::{AcceptedConditions, ConditionIndex};
-use super::delivery::Labels;
 use super::inbox::Slot;
+use super::options::Options;
 use super::patterns::{PatternIndex, pattern_route};
 use super::subscribed::StoredSubscription;
 use crate::query::Route;
@@ -32,16 +32,6 @@ pub(crate) struct FilterIndex {
     pub(crate) routes_qos_0: bool,
     /// Route changes that have not been moved yet to the group's list of recent route changes.
     pub(crate) changes: Vec<Route>,
-}
-
-/// The subscription options that are needed to deliver a matching message.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Options {
-    pub(crate) qos: QoS,
-    pub(crate) no_local: bool,
-    pub(crate) retain_as_published: bool,
-    pub(crate) is_copying_retained: bool,
-    pub(crate) labels: Option<Arc<Labels>>,
 }
 
 /// The subscribers of one filter.
@@ -245,14 +235,6 @@ impl FilterIndex {
 
     pub(crate) fn members(&self, filter: &str) -> Option<&Members> {
         self.subscribers.get(filter)?.members.as_deref()
-    }
-}
-
-impl Options {
-    fn of(subscribed: &StoredSubscription, shared: Option<&Arc<str>>) -> Options {
-        let StoredSubscription { qos, no_local, retain_as_published, subscription_id, .. } = *subscribed;
-        let labels = Labels::of(subscription_id.as_slice(), shared);
-        Options { qos, no_local, retain_as_published, is_copying_retained: subscribed.retained_copy.is_some(), labels }
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod filter_index;
 pub(crate) mod inbox;
 pub(crate) mod login;
 pub(crate) mod needed;
+pub(crate) mod options;
 pub(crate) mod packed;
 pub(crate) mod patterns;
 pub(crate) mod queue;

@@ -9,8 +9,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::broadcasts::Allowance;
 use crate::parts::delivery::Delivery;
-use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
+use crate::parts::options::Options;
 use crate::recipients::MemberChoice;
 use crate::state::InboxState;
 

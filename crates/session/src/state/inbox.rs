@@ -10,7 +10,8 @@ use std::num::NonZeroU16;
 
 use rollcall_types::QoS;
 
-use crate::state::window::{AckResult, PACKET_ID_COUNT, WINDOW_MAX, packet_id};
+use crate::state::window::{AckResult, PACKET_ID_COUNT, packet_id};
+use crate::state::window_size::WINDOW_MAX;
 use crate::{Outgoing, ReasonCode};
 
 /// Once this many messages have been acknowledged or discarded, they are reported to the inbox immediately, so that it

@@ -5,15 +5,15 @@
 //! 65 535. Two identifiers collide only if their sequence numbers differ by a multiple of 65 535, so no collision check
 //! is needed while the oldest in-flight message is fewer than 65 535 numbers behind.
 
-use crate::{Delivery, Outgoing, OutgoingPublish, ReasonCode, state::window_size::WindowSize};
+use crate::{
+    Delivery, Outgoing, OutgoingPublish, ReasonCode,
+    state::window_size::{WINDOW_MAX, WindowSize},
+};
 use rollcall_types::{BootTime, QoS};
 use std::{collections::VecDeque, num::NonZeroU16};
 
 /// The number of distinct packet identifiers.
 pub(crate) const PACKET_ID_COUNT: u64 = 65_535;
-
-/// Maximum number of in-flight messages to one client, even if its Receive Maximum is higher.
-pub(crate) const WINDOW_MAX: usize = 1024;
 
 /// The upper limit for message sequence numbers imported from another node, whose data may be corrupt. Valid sequence
 /// numbers never reach it.

@@ -3,9 +3,12 @@
 //! An MQTT 3 client cannot announce a Receive Maximum, so its window follows the time that it takes to acknowledge one
 //! full window. A backend soon gets a large window, and a slow device keeps a small one.
 
-use crate::{INFLIGHT_V3, state::window::WINDOW_MAX};
+use crate::INFLIGHT_V3;
 use rollcall_types::{BootTime, QoS};
 use std::num::NonZeroU16;
+
+/// Maximum number of in-flight messages to one client, even if its Receive Maximum is higher.
+pub(crate) const WINDOW_MAX: usize = 1024;
 
 /// An adaptive window doubles if the client acknowledges all of it within this time.
 const PROMPT_ROUND_MS: u64 = 1000;

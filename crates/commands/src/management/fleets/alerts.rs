@@ -1,14 +1,11 @@
 //! Implements `rollcall alerts`, which lists open alerts and manages their rules and mutes.
 
-use super::{
-    definition::{MUTES, NameArguments, RULES, text},
-    duration::{format_seconds, parse_seconds},
-};
+use super::definition::{MUTES, NameArguments, RULES, text};
 use crate::{
     management::{
         Api,
-        arguments::{ListArguments, ManagementArguments},
-        findings::Change,
+        arguments::{Change, ListArguments, ManagementArguments},
+        duration::{format_seconds, parse_seconds},
         listing::Listing,
         table::{cells, optional, time},
     },

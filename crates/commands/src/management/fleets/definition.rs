@@ -2,8 +2,8 @@
 
 use crate::management::{
     Api, Method,
-    arguments::ManagementArguments,
-    findings::{Change, dry_run_delete, dry_run_put},
+    arguments::{Change, ManagementArguments},
+    findings::{dry_run_delete, dry_run_put},
     received::Received,
     resources::print_warnings,
     table::table,

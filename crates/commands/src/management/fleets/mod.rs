@@ -2,12 +2,11 @@
 
 pub mod alerts;
 mod definition;
-mod duration;
 
 use super::{
     Api, Method,
-    arguments::{ListArguments, ManagementArguments},
-    findings::Change,
+    arguments::{Change, ListArguments, ManagementArguments},
+    duration::parse_seconds,
     listing::Listing,
     received::Received,
     resources::print_warnings,
@@ -15,7 +14,6 @@ use super::{
 };
 use clap::{ArgGroup, Args, Subcommand};
 use definition::{FLEETS, NameArguments, text};
-use duration::parse_seconds;
 use rollcall_api_model::{
     FleetCountList, FleetCounts, FleetDevice, FleetDevicePage, GivenRetirement, Resource, RetiredDevices,
 };

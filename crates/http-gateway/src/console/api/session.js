@@ -2,7 +2,6 @@
 
 import { toBase64, utf8 } from "../ui/bytes.js";
 import { Store } from "../ui/store.js";
-import { ApiError, request, segment } from "./http.js";
 
 const KEY = "rollcall.credential";
 export const ROLES = ["client", "viewer", "operator", "admin"];
@@ -25,40 +24,10 @@ export const passwordCredential = (name, password) => ({ header: `Basic ${toBase
 /** @type {(token: string) => SignedIn} */
 export const tokenCredential = (token) => ({ header: `Bearer ${token}`, name: null });
 
-/**
- * Returns null for a user of an external authenticator, whose role the API does not report.
- * @param {SignedIn} credential
- * @returns {Promise<string | null>}
- */
-async function fetchRole({ header, name }) {
-  // A token is `rct_<id>_<secret>`.
-  /** @type {`${"tokens" | "users"}/${Segment}`} */
-  const path = name === null ? `tokens/${segment(header.split("_")[1] ?? "")}` : `users/${segment(name)}`;
-  try {
-    return (await request(path, { headers: { Authorization: header } })).role;
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return null;
-    throw error;
-  }
-}
-
 /** @param {SignedIn} credential */
 export function keep(credential) {
   sessionStorage.setItem(KEY, JSON.stringify(credential));
   session.set({ credential, reason: "" });
-}
-
-/** @param {SignedIn} credential */
-export async function signIn(credential) {
-  keep({ ...credential, role: await fetchRole(credential) });
-}
-
-export async function loadRole() {
-  const { credential } = session.value;
-  if (!credential) return;
-  // The views report a node that does not respond.
-  const role = await fetchRole(credential).catch(() => credential.role);
-  if (role !== credential.role && credential === session.value.credential) keep({ ...credential, role });
 }
 
 /** @param {string} reason */

@@ -1,7 +1,8 @@
 // The sign-in form, for a user of role viewer or above, or an API token.
 
 import { ApiError } from "../api/http.js";
-import { passwordCredential, signIn, tokenCredential } from "../api/session.js";
+import { passwordCredential, tokenCredential } from "../api/session.js";
+import { signIn } from "../api/sign_in.js";
 import { Fields } from "../ui/fields.js";
 import { SubmitRow, useSubmit } from "../ui/form.js";
 import { Segmented } from "../ui/parts.js";

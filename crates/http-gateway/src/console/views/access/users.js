@@ -3,7 +3,8 @@
 import { CREATE_ONLY, query, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
-import { ROLES, keep, loadRole, passwordCredential, session } from "../../api/session.js";
+import { ROLES, keep, passwordCredential, session } from "../../api/session.js";
+import { loadRole } from "../../api/sign_in.js";
 import { href } from "../../router.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";

@@ -1,6 +1,13 @@
 //! Parses and formats durations of whole seconds, such as `10m`.
 
-use crate::management::history::parse_duration_ms;
+pub(super) fn parse_duration_ms(text: &str) -> Result<u64, &'static str> {
+    let in_unit =
+        |(unit, seconds): (char, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds * 1_000);
+    [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)]
+        .into_iter()
+        .find_map(in_unit)
+        .ok_or("expected a number and s, m, h or d")
+}
 
 pub(super) fn parse_seconds(text: &str) -> Result<u32, &'static str> {
     u32::try_from(parse_duration_ms(text)? / 1_000).map_err(|_| "the duration is too long")
