@@ -52,6 +52,7 @@ mod overload;
 mod peers;
 mod permissions;
 mod publish;
+mod recent_set;
 mod reconcile;
 mod record_fields;
 mod resources;

@@ -1,12 +1,12 @@
 //! Recognizes the second copy of a message that reaches a session both directly and through its inbox.
 
+use crate::recent_set::RecentSet;
 use rollcall_session::Delivery;
-use rollcall_types::{BootTime, MessageId, QoS};
-use std::collections::{HashMap, VecDeque};
+use rollcall_types::{BootTime, QoS};
 
 /// How long after a subscription change the second copy is expected.
 const RETENTION_MS: u64 = 60_000;
-/// The maximum number of remembered messages. The oldest are forgotten first.
+/// A message is remembered for at least this many later ones.
 const MESSAGES_MAX: usize = 16_384;
 
 #[derive(Default)]
@@ -15,8 +15,8 @@ pub(crate) struct DuplicateFilter(Option<Box<SentMessages>>);
 #[derive(Default)]
 struct SentMessages {
     until: BootTime,
-    was_direct: HashMap<MessageId, bool>,
-    oldest_first: VecDeque<MessageId>,
+    /// Each message id, with whether it was sent directly.
+    ids: RecentSet<MESSAGES_MAX>,
 }
 
 impl DuplicateFilter {
@@ -34,16 +34,12 @@ impl DuplicateFilter {
             return false;
         }
         let is_direct = delivery.qos == QoS::AtMostOnce;
-        if let Some(was_direct) = sent.was_direct.remove(&id) {
-            return was_direct != is_direct;
+        if sent.ids.remove((id, !is_direct)) {
+            return true;
         }
-        if sent.oldest_first.len() == MESSAGES_MAX
-            && let Some(oldest) = sent.oldest_first.pop_front()
-        {
-            sent.was_direct.remove(&oldest);
+        if !sent.ids.remove((id, is_direct)) {
+            sent.ids.insert((id, is_direct));
         }
-        sent.was_direct.insert(id, is_direct);
-        sent.oldest_first.push_back(id);
         false
     }
 }
@@ -51,7 +47,7 @@ impl DuplicateFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_types::{Message, MessageProperties};
+    use rollcall_types::{Message, MessageId, MessageProperties};
     use std::sync::Arc;
 
     #[test]

@@ -28,6 +28,7 @@ use crate::{
         traffic::PacketCounters,
     },
     metrics::Metrics,
+    recent_set::RecentSet,
 };
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
@@ -35,7 +36,6 @@ use rollcall_contracts::{Account, LeaseGate, LossReason, WillGuard, mutants::Mut
 use rollcall_session::{CloseReason, Outgoing, OutgoingPublish, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol, QoS};
 use std::{
-    collections::VecDeque,
     fmt,
     net::{IpAddr, SocketAddr},
     sync::{
@@ -45,6 +45,10 @@ use std::{
     task::{Context, Poll},
 };
 use tokio_util::sync::CancellationToken;
+
+/// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
+/// message after a lost response.
+const DEDUPLICATION_WINDOW: usize = 64;
 
 /// A connection on this node that holds a claim. The registry and the connection's task share it.
 pub struct Connection {
@@ -80,7 +84,7 @@ pub struct Connection {
         clippy::box_collection,
         reason = "most connections never use this field, and a node has very many connections"
     )]
-    pub(crate) recent_message_ids: Mutex<Option<Box<VecDeque<u64>>>>,
+    pub(crate) recent_message_ids: Mutex<Option<Box<RecentSet<DEDUPLICATION_WINDOW>>>>,
     /// When the claim was proposed, if its outcome had a history.
     pub(crate) claimed_at: Option<BootTime>,
     /// Set if a waiting message failed after the connection closed. The later ones then fail too, to keep their order.

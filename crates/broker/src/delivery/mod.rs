@@ -5,7 +5,6 @@ mod deferred;
 mod forwarded;
 pub(crate) mod outcome;
 pub(crate) mod publisher_queues;
-pub(crate) mod recent_wills;
 pub(crate) mod republished;
 pub(crate) mod shared;
 
@@ -20,7 +19,6 @@ use crate::{
     config::BrokerConfig,
     delivery::{
         publisher_queues::PublisherQueues,
-        recent_wills::{RecentWills, Recipient},
         republished::{Receiver, RecentDeliveries, is_republished},
     },
     inboxes::Inboxes,
@@ -82,7 +80,8 @@ pub struct LocalDelivery {
     session_events: Arc<SessionEvents>,
     inboxes: Arc<Inboxes>,
     traces: Arc<TraceLog>,
-    pub(crate) recent_wills: Mutex<RecentWills>,
+    /// Separate from `republished`, whose traffic would soon displace a will.
+    pub(crate) recent_wills: Mutex<RecentDeliveries>,
     pub(crate) republished: Mutex<RecentDeliveries>,
     /// The memory of messages queued for offline or slow clients.
     pub(crate) memory: Arc<QueueMemory>,
@@ -198,10 +197,10 @@ impl LocalDelivery {
     ) -> DeliverySummary {
         // The lock is held until the message is queued, because two leaders may send it concurrently.
         let mut recent = self.republished.lock();
-        let is_new_here = !recent.contains(part.id, Receiver::Node);
+        let is_new_here = !recent.contains((part.id, Receiver::Node));
         let is_new = |one: &MatchedSession| match &one.group {
-            Some(shared) => !recent.contains(part.id, Receiver::Shared(shared)),
-            None => is_new_here && !recent.contains(part.id, Receiver::Session(one.session.number)),
+            Some(shared) => !recent.contains((part.id, Receiver::Shared(shared))),
+            None => is_new_here && !recent.contains((part.id, Receiver::Session(one.session.number))),
         };
         matches.sessions.retain(|one| is_new(one));
         matches.undecided.retain(|(one, _)| is_new(one));
@@ -209,7 +208,7 @@ impl LocalDelivery {
         let direct = all.filter(|one| !one.session.reads_from_inbox(one.qos));
         let offered: Vec<_> = direct.map(|one| (one.group.clone(), one.session.number)).collect();
         let mut summary = self.deliver_all(message, matches, part, slow);
-        summary.unserved.retain(|shared| !recent.contains(part.id, Receiver::Shared(shared)));
+        summary.unserved.retain(|shared| !recent.contains((part.id, Receiver::Shared(shared))));
         for (shared, session) in &offered {
             let receiver = match shared {
                 Some(shared) if !summary.unserved.contains(shared) => Receiver::Shared(shared),
@@ -217,7 +216,7 @@ impl LocalDelivery {
                 None if !slow.rejected_by.contains(session) => Receiver::Session(*session),
                 _ => continue,
             };
-            recent.insert(part.id, receiver);
+            recent.insert((part.id, receiver));
         }
         summary
     }
@@ -280,8 +279,8 @@ impl LocalDelivery {
             };
             // Older nodes send QoS 0 wills with ids that may have the tag.
             let is_queued = if is_will_id(part.id) && message.qos == QoS::ExactlyOnce {
-                let recipient = group.clone().map_or(Recipient::Session(session.number), Recipient::Shared);
-                self.recent_wills.lock().enqueue_once((part.id, recipient), now, enqueue)
+                let recipient = group.as_deref().map_or(Receiver::Session(session.number), Receiver::Shared);
+                self.recent_wills.lock().deliver_once((part.id, recipient), enqueue)
             } else {
                 enqueue()
             };

@@ -1,15 +1,11 @@
 //! Remembers the republished messages that this node has queued, because a sink's next leader repeats those that
 //! were in flight.
 
-use crate::client_session::backpressure::is_from_source;
+use crate::{client_session::backpressure::is_from_source, recent_set::RecentSet};
 use rollcall_contracts::NodeDelivery;
 use rollcall_inbox::RecordSequence;
 use rollcall_routing::hash_of_client;
 use rollcall_types::Epoch;
-use std::{
-    collections::HashSet,
-    hash::{BuildHasher as _, RandomState},
-};
 
 /// The two highest bits of an id. Those of published messages start with 0, and those of wills with 11.
 const TAG: u64 = 0b10 << 62;
@@ -35,46 +31,20 @@ pub(super) fn is_republished(part: &NodeDelivery) -> bool {
 pub(crate) enum Receiver<'a> {
     /// All subscriptions of this node that are not shared, so that a broadcast takes one entry.
     Node,
-    /// One session, if the full queue of another has rejected the message.
+    /// One session, for a will or if the full queue of another has rejected the message.
     Session(u64),
     Shared(&'a str),
     /// The client that a point-to-point message addresses.
     Connection(Epoch),
 }
 
-#[derive(Default)]
-pub(crate) struct RecentDeliveries {
-    young: HashSet<u64>,
-    old: HashSet<u64>,
-    hasher: RandomState,
-}
-
-impl RecentDeliveries {
-    pub(super) fn contains(&self, id: u64, receiver: Receiver<'_>) -> bool {
-        let key = self.hasher.hash_one((id, receiver));
-        self.young.contains(&key) || self.old.contains(&key)
-    }
-
-    pub(super) fn insert(&mut self, id: u64, receiver: Receiver<'_>) {
-        if self.young.len() >= GENERATION_ENTRIES_MAX {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.insert(self.hasher.hash_one((id, receiver)));
-    }
-
-    /// Calls `enqueue` unless the receiver has the message. Returns true if it has the message now.
-    pub(crate) fn deliver_once(&mut self, id: u64, receiver: Receiver<'_>, enqueue: impl FnOnce() -> bool) -> bool {
-        let is_queued = self.contains(id, receiver) || enqueue();
-        if is_queued {
-            self.insert(id, receiver);
-        }
-        is_queued
-    }
-}
+/// Its keys are a message id and a [`Receiver`].
+pub(crate) type RecentDeliveries = RecentSet<GENERATION_ENTRIES_MAX>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::HashSet;
 
     #[test]
     fn an_id_depends_only_on_the_stream_and_the_number() {
@@ -89,8 +59,8 @@ mod tests {
     #[test]
     fn a_delivery_outlasts_one_generation_and_covers_no_other_subscription() {
         let (mut recent, generation) = (RecentDeliveries::default(), GENERATION_ENTRIES_MAX as u64);
-        (0..=2 * generation).for_each(|id| recent.insert(id, Receiver::Node));
-        assert_eq!([0, generation].map(|id| recent.contains(id, Receiver::Node)), [false, true]);
-        assert!(!recent.contains(generation, Receiver::Shared("$share/workers/jobs")));
+        (0..=2 * generation).for_each(|id| recent.insert((id, Receiver::Node)));
+        assert_eq!([0, generation].map(|id| recent.contains((id, Receiver::Node))), [false, true]);
+        assert!(!recent.contains((generation, Receiver::Shared("$share/workers/jobs"))));
     }
 }

@@ -7,7 +7,6 @@ use crate::{
     connection::{Connection, registry::Registry},
     delivery::{
         LocalDelivery,
-        recent_wills::Recipient,
         republished::{Receiver, is_republished_id},
     },
     metrics::{DropReason, Metrics},
@@ -20,9 +19,6 @@ use rollcall_types::{ClientId, Epoch, Message, QoS};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
-/// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
-/// message after a lost response.
-const DEDUPLICATION_WINDOW: usize = 64;
 /// Outlasts an election in the recipient's partition, and the default lease of its node.
 const WILL_TIMEOUT: Duration = Duration::from_secs(10);
 const WILL_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -154,27 +150,20 @@ impl PointToPoint {
         number: Option<u64>,
         slow: &mut Backpressure,
     ) -> bool {
-        let mut take = || self.queue_to(connection, message, slow);
+        let take = || self.queue_to(connection, message, slow);
         let Some(number) = number else { return take() };
         if is_republished_id(number) {
-            return self.delivery.republished.lock().deliver_once(number, Receiver::Connection(connection.epoch), take);
+            return self
+                .delivery
+                .republished
+                .lock()
+                .deliver_once((number, Receiver::Connection(connection.epoch)), take);
         }
         if is_will_id(number) {
-            let key = (number, Recipient::PointToPoint);
-            return self.delivery.recent_wills.lock().enqueue_once(key, self.lease.now(), take);
+            return self.delivery.recent_wills.lock().deliver_once((number, &connection.client_id), take);
         }
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
-        let mut taken = connection.recent_message_ids.lock();
-        let taken = taken.get_or_insert_default();
-        if taken.contains(&number) {
-            return true;
-        }
-        let is_taken = take();
-        if is_taken {
-            taken.truncate(DEDUPLICATION_WINDOW - 1);
-            taken.push_front(number);
-        }
-        is_taken
+        connection.recent_message_ids.lock().get_or_insert_default().deliver_once(number, take)
     }
 
     fn connection_of_epoch(&self, client_id: &ClientId, epoch: Epoch) -> Option<Arc<Connection>> {
