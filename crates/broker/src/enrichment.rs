@@ -1,10 +1,10 @@
 //! Adds the properties of the publisher's device identity to messages and wills, then applies the enhancement rules.
 
 use crate::metrics::Metrics;
+use rollcall_client_rules::ClientInfo;
 use rollcall_contracts::{Account, wall_clock};
 use rollcall_resources::{CompiledResource, EnhancementRuleKind};
 use rollcall_routing::hash_of_client;
-use rollcall_rules::ClientInfo;
 use rollcall_types::{ClientId, Envelope, Message, MessageId, MessageProperties, Will};
 use std::{
     borrow::Cow,

@@ -14,6 +14,7 @@ mod log_directives;
 mod serve;
 mod signals;
 mod telemetry;
+mod traces;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::{Cli, Command, ConfigCommand};

@@ -5,10 +5,10 @@
 //! `/readyz` reports that. Threads that serve clients never wait for the reader.
 
 use crate::log_directives;
+use crate::traces::{ExporterGuard, TraceSettings};
 use rollcall_config::{Config, LogFormat, TelemetryConfig};
 use rollcall_node::{LogHooks, LogLevel, ProcessHealthCheck};
 use rollcall_terminal::failure::Failure;
-use rollcall_traces::{ExporterGuard, TraceSettings};
 use std::{
     io::{self, IsTerminal},
     sync::{Arc, Mutex, PoisonError},
@@ -95,7 +95,7 @@ pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
     let traces = if telemetry.otlp_endpoint.is_empty() {
         None
     } else {
-        let (layer, export) = rollcall_traces::start(&TraceSettings {
+        let (layer, export) = crate::traces::start(&TraceSettings {
             endpoint: telemetry.otlp_endpoint.clone(),
             one_in: telemetry.trace_one_in,
             node: config.node.name.clone(),

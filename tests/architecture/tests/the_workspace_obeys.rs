@@ -125,7 +125,7 @@ fn pure_crates_ban_nondeterministic_calls() {
         "inbox",
         "cluster",
         "quota",
-        "rules",
+        "client-rules",
     ] {
         let place = format!("crates/{name}/clippy.toml");
         match workspace::read(&root().join(&place)) {

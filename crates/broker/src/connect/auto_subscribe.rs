@@ -4,8 +4,8 @@ use crate::{
     config::BrokerConfig, connection::Connection, metrics::Metrics, resources::Resources,
     subscribe::server_side::ServerSubscriber, subscriptions::Subscriptions,
 };
+use rollcall_client_rules::{AutoSubscriptions, ClientInfo};
 use rollcall_resources::{AutoSubscriptionRuleKind, CompiledResource};
-use rollcall_rules::{AutoSubscriptions, ClientInfo};
 use rollcall_session::{ConnectRefusal, ReasonCode, SubscribeResult};
 use rollcall_types::{Subscription, topic_levels};
 use std::sync::Arc;

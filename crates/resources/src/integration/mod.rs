@@ -54,7 +54,7 @@ pub use source_settings::{CompiledSource, POINT_TO_POINT_DROPPED, SourceSettings
 pub use targets::*;
 
 use crate::InvalidResource;
-use rollcall_rules::REMARK_CHARACTERS_MAX;
+use rollcall_client_rules::REMARK_CHARACTERS_MAX;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 

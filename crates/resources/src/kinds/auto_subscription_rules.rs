@@ -1,7 +1,7 @@
 //! Defines auto-subscription rules as a kind of resource.
 
 use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, resource::filter_warning};
-use rollcall_rules::{AutoSubscriptionRule, AutoSubscriptionRules};
+use rollcall_client_rules::{AutoSubscriptionRule, AutoSubscriptionRules};
 use serde_json::{Value, json};
 
 pub struct AutoSubscriptionRuleKind;

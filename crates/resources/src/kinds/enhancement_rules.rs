@@ -1,7 +1,7 @@
 //! Defines enhancement rules as a kind of resource.
 
 use crate::{InvalidResource, ResourceKind};
-use rollcall_rules::{EnhancementRule, EnhancementRules};
+use rollcall_client_rules::{EnhancementRule, EnhancementRules};
 use serde_json::{Value, json};
 
 pub struct EnhancementRuleKind;

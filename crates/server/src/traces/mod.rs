@@ -1,9 +1,7 @@
 //! Exports request traces to an OpenTelemetry collector with OTLP over gRPC.
 //!
-//! Other crates create spans with the target [`TRACE`](trace::TRACE). This crate samples requests (`RequestSampler`),
+//! Other crates create spans with the target [`TRACE`](trace::TRACE). This module samples requests (`RequestSampler`),
 //! propagates the trace context between processes, and exports the spans.
-
-#![forbid(unsafe_code)]
 
 mod sampler;
 mod traceparent;
@@ -30,21 +28,21 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The collector and the sampling rate for traces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TraceSettings {
+pub(crate) struct TraceSettings {
     /// The collector, `http://host:port` or `https://host:port`.
-    pub endpoint: String,
+    pub(crate) endpoint: String,
     /// One in this many requests is traced, in addition to those whose caller requests a trace. With 0, only requests
     /// whose caller requests a trace are traced.
-    pub one_in: u32,
+    pub(crate) one_in: u32,
     /// The node's name.
-    pub node: String,
+    pub(crate) node: String,
     /// The program's version.
-    pub version: &'static str,
+    pub(crate) version: &'static str,
 }
 
 /// An error in starting the trace exporter.
 #[derive(Debug, thiserror::Error)]
-pub enum TraceError {
+pub(crate) enum TraceError {
     /// The exporter rejected the endpoint.
     #[error("cannot export traces to {endpoint:?}: {why}")]
     Endpoint { endpoint: String, why: String },
@@ -53,7 +51,7 @@ pub enum TraceError {
 }
 
 /// Keeps the span exporter running. Dropping it flushes the queued spans.
-pub struct ExporterGuard {
+pub(crate) struct ExporterGuard {
     provider: SdkTracerProvider,
     /// The exporter has its own runtime, so that it does not delay the tasks that serve clients.
     _runtime: tokio::runtime::Runtime,
@@ -69,7 +67,9 @@ impl Drop for ExporterGuard {
 /// Starts tracing requests. The caller must add the returned layer to the process's `tracing` subscriber.
 ///
 /// An unreachable collector is not an error: spans are dropped until it becomes reachable.
-pub fn start<S>(settings: &TraceSettings) -> Result<(impl Layer<S> + Send + Sync + use<S>, ExporterGuard), TraceError>
+pub(crate) fn start<S>(
+    settings: &TraceSettings,
+) -> Result<(impl Layer<S> + Send + Sync + use<S>, ExporterGuard), TraceError>
 where
     S: Subscriber + for<'span> LookupSpan<'span> + Send + Sync,
 {

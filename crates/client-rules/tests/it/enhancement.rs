@@ -1,7 +1,7 @@
 //! Validation and application of enhancement rules.
 
 use crate::client;
-use rollcall_rules::{ClientInfo, EnhancementRule, EnhancementRules};
+use rollcall_client_rules::{ClientInfo, EnhancementRule, EnhancementRules};
 use rollcall_types::MessageProperties;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Validation and evaluation of auto-subscription rules.
 
 use crate::client;
-use rollcall_rules::{AutoSubscriptionRule, AutoSubscriptionRules, AutoSubscriptions};
+use rollcall_client_rules::{AutoSubscriptionRule, AutoSubscriptionRules, AutoSubscriptions};
 use rollcall_types::{QoS, Subscription};
 use serde_json::{Value, json};
 

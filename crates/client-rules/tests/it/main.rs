@@ -4,7 +4,7 @@
 mod auto_subscription;
 mod enhancement;
 
-use rollcall_rules::ClientInfo;
+use rollcall_client_rules::ClientInfo;
 
 fn client<'a>(client_id: &'a str, username: &'a str) -> ClientInfo<'a> {
     ClientInfo { client_id, username, certificate: None }
