@@ -16,7 +16,7 @@ ARG ROLLCALL_COMMIT
 RUN cargo build --profile dist --locked --bin rollcall \
  && mkdir -p /image/usr/local/bin \
  && strip -o /image/usr/local/bin/rollcall target/dist/rollcall \
- && crates/xtask/packaging/licenses /image/usr/share/doc/rollcall \
+ && crates/tools/xtask/packaging/licenses /image/usr/share/doc/rollcall \
  && cp deploy/healthcheck /image/usr/local/bin/rollcall-healthcheck \
  && chmod 0755 /image/usr/local/bin/rollcall /image/usr/local/bin/rollcall-healthcheck
 

@@ -25,6 +25,6 @@ jobs:
           persist-credentials: false
       - run: rustup default 1.95.0
       - run: cargo xtask release --tag "$GITHUB_REF_NAME"
-      - run: crates/xtask/packaging/publish
+      - run: crates/tools/xtask/packaging/publish
         env:
           GH_TOKEN: ${{ github.token }}

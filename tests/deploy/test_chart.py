@@ -409,7 +409,7 @@ class Integration(unittest.TestCase):
             Rendered({"persistence": {"expandedSize": "8G"}})
 
     def test_the_whole_secret_is_mounted_at_the_default_directory(self):
-        source = (ROOT / "crates/config/src/sections/integration.rs").read_text()
+        source = (ROOT / "crates/node/config/src/sections/integration.rs").read_text()
         directory = re.search(r'secrets_dir: "([^"]+)"', source)[1]
         rendered = Rendered({"integration": {"existingSecret": "sinks"}})
         mount = {"name": "integration-secrets", "mountPath": directory, "readOnly": True}

@@ -106,7 +106,7 @@ class Image(unittest.TestCase):
         read |= set(re.findall(r"(?<=cp )deploy/\w+", DOCKERFILE))
         read |= {path.name for path in ROOT.glob("LICENSE-*")}
         # What sources include from outside of the crates.
-        for path in (ROOT / "crates").glob("*/src/**/*.rs"):
+        for path in (ROOT / "crates").glob("*/*/src/**/*.rs"):
             for include in re.findall(r'include_(?:str|bytes)!\(\s*"([^"]+)"', path.read_text()):
                 included = (path.parent / include).resolve().relative_to(ROOT)
                 self.assertTrue((ROOT / included).exists(), f"{path}: {include}")

@@ -30,7 +30,7 @@ GROUP_GAUGE = re.compile(r'\bset\(([A-Z_]+), "(\w+)",')
 def exported():
     """Each metric that the code exports: its kind, and the labels it is given."""
     found = {}
-    for crate in sorted((ROOT / "crates").iterdir()):
+    for crate in sorted((ROOT / "crates").glob("*/*")):
         sources = [path.read_text() for path in sorted(crate.glob("src/**/*.rs"))]
         constants = {}
         for text in sources:
@@ -51,7 +51,7 @@ def exported():
 def label_values(metric, label):
     """The values that the code gives a label of a metric, where they are written beside it."""
     found = set()
-    for path in (ROOT / "crates").glob("*/src/**/*.rs"):
+    for path in (ROOT / "crates").glob("*/*/src/**/*.rs"):
         text = path.read_text()
         names = [re.escape(f'"{metric}"'), *re.findall(rf'const (\w+): &str\s*=\s*"{metric}"', text)]
         for name in names:

@@ -30,7 +30,7 @@ class Versions(unittest.TestCase):
     def test_the_packaged_chart_defaults_to_the_published_image(self) -> None:
         for project, image in (("", "ghcr.io/rollcall-mqtt/rollcall"), ("A/Fork", "ghcr.io/a/fork")):
             with tempfile.TemporaryDirectory() as staging:
-                command = [ROOT / "crates/xtask/packaging/stage-chart", staging]
+                command = [ROOT / "crates/tools/xtask/packaging/stage-chart", staging]
                 subprocess.run(command, env=os.environ | {"GITHUB_REPOSITORY": project}, check=True, timeout=30)
                 values = yaml.safe_load(Path(staging, "rollcall/values.yaml").read_text())
                 self.assertEqual(values["image"]["repository"], image)
@@ -38,7 +38,7 @@ class Versions(unittest.TestCase):
 
     def test_a_release_rejects_a_tag_or_binary_of_another_version(self) -> None:
         for options in (["--tag", "v0.0.1"], ["--binary", "/bin/true"]):
-            command = [ROOT / "crates/xtask/packaging/release", *options]
+            command = [ROOT / "crates/tools/xtask/packaging/release", *options]
             result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
             self.assertEqual(result.returncode, 1)
             self.assertIn(VERSION, result.stderr)

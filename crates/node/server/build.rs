@@ -6,7 +6,7 @@ use std::process::Command;
 /// Names the commit where there is no Git checkout, such as in an image build.
 const COMMIT_VARIABLE: &str = "ROLLCALL_COMMIT";
 /// Relative to this crate, where Cargo runs the script.
-const WORKSPACE: &str = "../..";
+const WORKSPACE: &str = "../../..";
 
 fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT_VARIABLE}");

@@ -217,7 +217,7 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 
 {{- /* Returns `integration.spoolSize` in bytes, or fails if it does not fit the volume. The reservation is the same as in
-       crates/config/src/environment.rs: four times the inbox limit, and at least 4 GiB. */ -}}
+       crates/node/config/src/environment.rs: four times the inbox limit, and at least 4 GiB. */ -}}
 {{- define "rollcall.spoolBytes" -}}
 {{- $mib := 1048576 -}}
 {{- $fourGib := 4294967296 -}}

@@ -16,27 +16,27 @@ const WAYS_AROUND: [&str; 8] = [
 /// Paths under `crates/`.
 const ALLOWED: &[&str] = &[
     // They read the clock for everything else.
-    "contracts/src/clock.rs",
-    "raft/src/clock.rs",
+    "base/contracts/src/clock.rs",
+    "replication/raft/src/clock.rs",
     // Absolute times from outside: tokens, certificates, signatures and `Retry-After`.
-    "admission/src/credentials/secret_proof.rs",
-    "authenticators/",
-    "broker/src/connection/expiry.rs",
-    "connectors/src/http/client.rs",
-    "http-gateway/src/data_plane/call/access.rs",
-    "http-gateway/src/request/client_certificate.rs",
-    "management/src/tdmq/mod.rs",
+    "access/admission/src/credentials/secret_proof.rs",
+    "access/authenticators/",
+    "mqtt/broker/src/connection/expiry.rs",
+    "integration/connectors/src/http/client.rs",
+    "api/http-gateway/src/data_plane/call/access.rs",
+    "api/http-gateway/src/request/client_certificate.rs",
+    "api/management/src/tdmq/mod.rs",
     // The age of a backup: two clusters share no other clock.
-    "operations/src/backup/",
-    "raft/src/backup/session_parts.rs",
+    "node/operations/src/backup/",
+    "replication/raft/src/backup/session_parts.rs",
     // They vary, align or order timestamps, and end nothing.
-    "integration/src/status_table/expected.rs",
-    "operations/src/archive/mod.rs",
-    "serving/src/events/retained_wills.rs",
+    "integration/integration/src/status_table/expected.rs",
+    "node/operations/src/archive/mod.rs",
+    "node/serving/src/events/retained_wills.rs",
     // Not part of a node.
-    "bench/",
-    "commands/",
-    "xtask/",
+    "tools/bench/",
+    "tools/commands/",
+    "tools/xtask/",
 ];
 
 #[must_use]

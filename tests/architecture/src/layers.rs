@@ -356,9 +356,9 @@ mod tests {
     #[test]
     fn metadata_is_read_with_kinds_and_renamed_dependencies() {
         let packages = packages_of(
-            r#"{"packages": [{"name": "rollcall-raft", "manifest_path": "/w/crates/raft/Cargo.toml",
-                "targets": [{"kind": ["lib"], "src_path": "/w/crates/raft/src/lib.rs"},
-                            {"kind": ["test"], "src_path": "/w/crates/raft/tests/it.rs"}],
+            r#"{"packages": [{"name": "rollcall-raft", "manifest_path": "/w/crates/replication/raft/Cargo.toml",
+                "targets": [{"kind": ["lib"], "src_path": "/w/crates/replication/raft/src/lib.rs"},
+                            {"kind": ["test"], "src_path": "/w/crates/replication/raft/tests/it.rs"}],
                 "dependencies": [{"name": "openraft", "rename": "consensus", "kind": null},
                                  {"name": "protox", "kind": "build"}, {"name": "tempfile", "kind": "dev"}]}]}"#,
         )

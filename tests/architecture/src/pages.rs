@@ -71,11 +71,16 @@ mod tests {
 
     #[test]
     fn names_in_backticks_and_links_are_found_and_examples_in_blocks_are_not() {
-        let text = "See `crates/raft/` and `crates/raft/src/groups/group.rs`, [glossary](glossary.md#node), [out](../../README.md),\n\
+        let text = "See `crates/replication/raft/` and `crates/replication/raft/src/groups/group.rs`, [glossary](glossary.md#node), [out](../../README.md),\n\
                     [web](https://example.org/x.md), `apply(command)`, `raft::group`, `*.rs`.\n```text\n`gone.rs`\n```\n";
         assert_eq!(
             names_in("docs/internals/architecture.md", text),
-            ["crates/raft/", "crates/raft/src/groups/group.rs", "docs/internals/glossary.md", "README.md"]
+            [
+                "crates/replication/raft/",
+                "crates/replication/raft/src/groups/group.rs",
+                "docs/internals/glossary.md",
+                "README.md"
+            ]
         );
     }
 

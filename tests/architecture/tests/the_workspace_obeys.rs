@@ -54,7 +54,7 @@ fn dependencies_follow_the_declared_layers() {
 fn no_duration_comes_from_a_wall_clock() {
     assert_none(clocks::breaches(&sources_under(&["crates"], &["rs"])));
     let text = "let age = wall_clock().unix_ms() - then;".to_owned();
-    assert_eq!(clocks::breaches(&[SourceFile { path: "crates/broker/src/a.rs".to_owned(), text }]).len(), 1);
+    assert_eq!(clocks::breaches(&[SourceFile { path: "crates/mqtt/broker/src/a.rs".to_owned(), text }]).len(), 1);
 }
 
 #[test]
@@ -104,9 +104,9 @@ fn no_crate_has_an_import_cycle() {
 
 #[test]
 fn the_broker_has_no_cycles_root_imports_or_scattered_types() {
-    let files = sources_under(&["crates/broker/src"], &["rs"]);
-    assert_none(modules::import_cycles("crates/broker/src/", &files));
-    assert_none(modules::root_imports("crates/broker/src/", &files));
+    let files = sources_under(&["crates/mqtt/broker/src"], &["rs"]);
+    assert_none(modules::import_cycles("crates/mqtt/broker/src/", &files));
+    assert_none(modules::root_imports("crates/mqtt/broker/src/", &files));
     assert_none(modules::scattered_types(&files));
 }
 
@@ -115,17 +115,17 @@ fn pure_crates_ban_nondeterministic_calls() {
     let root_bans = workspace::read(&root().join("clippy.toml")).unwrap();
     let mut breaches = Breaches::new();
     for name in [
-        "types",
-        "filters",
-        "search",
-        "expression",
-        "presence",
-        "session",
-        "routing",
-        "inbox",
-        "cluster",
-        "quota",
-        "client-rules",
+        "base/types",
+        "base/filters",
+        "base/search",
+        "base/expression",
+        "state/presence",
+        "state/session",
+        "state/routing",
+        "state/inbox",
+        "state/cluster",
+        "state/quota",
+        "mqtt/client-rules",
     ] {
         let place = format!("crates/{name}/clippy.toml");
         match workspace::read(&root().join(&place)) {

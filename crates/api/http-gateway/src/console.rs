@@ -1,4 +1,4 @@
-//! Serves the web console's static files, compiled in from `src/console/`, at the root of the admin listener.
+//! Serves the web console's static files, compiled in from `crates/api/console/`, at the root of the admin listener.
 //!
 //! The files contain no cluster data. The page fetches its data from the management API, with the credentials of the
 //! signed-in user.
@@ -33,7 +33,7 @@ const ETAG_BYTES: usize = 12;
 
 macro_rules! files {
     ($($name:literal $kind:ident),* $(,)?) => {
-        &[$((concat!("/console/", $name), $kind, include_str!(concat!("console/", $name)))),*]
+        &[$((concat!("/console/", $name), $kind, include_str!(concat!("../../console/", $name)))),*]
     };
 }
 
@@ -229,7 +229,7 @@ mod tests {
     }
 
     fn on_disk(path: &str) -> PathBuf {
-        format!("{}/src{path}", env!("CARGO_MANIFEST_DIR")).into()
+        format!("{}/..{path}", env!("CARGO_MANIFEST_DIR")).into()
     }
 
     fn files_under(path: &str) -> Vec<String> {

@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn console_types_match_the_openapi_document() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../http-gateway/src/console_api.d.ts");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../console/console_api.d.ts");
         let document: serde_json::Value = serde_json::from_slice(&DOCUMENT_JSON).unwrap();
         let expected = crate::typescript::declarations(&document, crate::path::PREFIX);
         if std::env::var("ROLLCALL_TEST_REWRITE").is_ok_and(|value| value == "1") {

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 const NO_CODES: [&str; 3] = ["position", "detail", "may_have_happened"];
 
 fn page() -> (String, String) {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/http.md")).unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/http.md")).unwrap();
     let (data_plane, management) = page.split_once("\n## The management API\n").unwrap();
     (data_plane.to_owned(), management.to_owned())
 }

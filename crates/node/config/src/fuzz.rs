@@ -29,7 +29,7 @@ fn examples() -> Vec<Vec<u8>> {
         format!("\0ROLLCALL_ADMIN_PASSWORD={SECRET}").into_bytes(),
         format!("\0ROLLCALL_AUTH__HTTP__HEADERS=X-Key={SECRET}").into_bytes(),
         Vec::new(),
-        include_bytes!("../../../rollcall.example.toml").to_vec(),
+        include_bytes!("../../../../rollcall.example.toml").to_vec(),
         cluster.clone().into_bytes(),
         users.clone().into_bytes(),
         format!("{cluster}{users}[limits]\nmessages_per_second = 1000\npreset = \"tdmq\"\nconnections = 5\n")

@@ -61,7 +61,7 @@ enum Command {
         #[arg(long)]
         only: Option<String>,
         /// Build and lint everything, but run only the architecture tests and the tests of this crate, such as
-        /// `crates/broker`.
+        /// `crates/mqtt/broker`.
         #[arg(long = "crate", value_name = "FOLDER", value_parser = parse_crate_dir)]
         folder: Option<String>,
         /// Report the build time of each package and the slowest tests.

@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn the_workspace_has_property_tests() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../quota");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../state/quota");
         assert!(filters(&[&root.to_string_lossy()]).contains(&"levels::".to_owned()));
     }
 }

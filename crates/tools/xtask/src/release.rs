@@ -21,7 +21,7 @@ pub(crate) fn steps(arguments: &Arguments) -> Vec<Step> {
         }
     }
     vec![Step {
-        program: Some(Program::Script("crates/xtask/packaging/release")),
+        program: Some(Program::Script("crates/tools/xtask/packaging/release")),
         ..plan::step("release", &options, "fix the error printed above")
     }]
 }

@@ -47,7 +47,7 @@ fn records(examples: &[Vec<u8>]) -> Target<'_> {
 }
 
 fn kept() -> Vec<Vec<u8>> {
-    [examples::kept("presence"), examples::kept("cluster"), examples::kept("raft")].concat()
+    [examples::kept("state/presence"), examples::kept("state/cluster"), examples::kept("replication/raft")].concat()
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn check_commands(mut input: &[u8]) -> Result<u64, String> {
 
 #[test]
 fn fuzzed_commands_of_a_partition_break_no_invariant() {
-    let examples = examples::kept("presence");
+    let examples = examples::kept("state/presence");
     run(Target { name: "fuzzed_commands", examples: &examples, bytes_max: 600, cases: 20_000 }, check_commands);
 }
 
@@ -112,6 +112,6 @@ fn check_changes(mut input: &[u8]) -> Result<u64, String> {
 
 #[test]
 fn fuzzed_changes_of_the_cluster_break_no_invariant() {
-    let examples = examples::kept("cluster");
+    let examples = examples::kept("state/cluster");
     run(Target { name: "fuzzed_changes", examples: &examples, bytes_max: 600, cases: 20_000 }, check_changes);
 }

@@ -1,5 +1,5 @@
 //! The node's end of a [`Client`]'s connection. It drives the real protocol state machine, and calls the broker in the
-//! same order as `crates/mqtt-listener/src/connection/mod.rs`, which needs real sockets.
+//! same order as `crates/mqtt/mqtt-listener/src/connection/mod.rs`, which needs real sockets.
 
 use crate::{
     cluster::client::{Client, Wire},

@@ -1,4 +1,4 @@
-//! A process that is a whole member: the parts of `crates/node/src/components.rs` that presence and messages depend on.
+//! A process that is a whole member: the parts of `crates/node/node/src/components.rs` that presence and messages depend on.
 
 use crate::{
     cluster::{peers::Peers, surroundings::Surroundings},

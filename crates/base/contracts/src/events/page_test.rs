@@ -13,7 +13,7 @@ use std::{
     net::Ipv4Addr,
 };
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/events.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/events.md");
 
 /// The fields of each kind of event, as they are written.
 fn written() -> BTreeMap<String, BTreeSet<String>> {

@@ -5,7 +5,7 @@ use rollcall_expression::Condition;
 use rollcall_types::{ClientId, ConditionId, Message, MessageProperties, QoS};
 use std::sync::Arc;
 
-const MANUAL: &str = include_str!("../../../../docs/reference/expressions.md");
+const MANUAL: &str = include_str!("../../../../../docs/reference/expressions.md");
 
 fn message(topic: &str, payload: impl Into<Vec<u8>>, user: &[(&str, &str)]) -> Arc<Message> {
     let user = user.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();

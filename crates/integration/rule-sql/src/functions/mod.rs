@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_function() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/rule-functions.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/rule-functions.md");
         let manual = std::fs::read_to_string(path).unwrap().to_lowercase();
         let names = TABLES.into_iter().flatten().map(|function| function.name).chain(SYNONYMS.map(|(name, _)| name));
         let is_listed = |name: &str| manual.contains(&format!("`{name}(")) || manual.contains(&format!("`{name}`"));

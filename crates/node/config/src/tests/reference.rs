@@ -19,8 +19,8 @@ use rollcall_cluster::Role;
 use std::{collections::BTreeSet, fmt::Write, fs, path::Path};
 use toml::{Table, Value};
 
-const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../rollcall.example.toml");
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../rollcall.example.toml");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/configuration.md");
 const PAGE_START: &str = "<!-- keys: generated from the code -->\n";
 const PAGE_END: &str = "<!-- end of keys -->";
 

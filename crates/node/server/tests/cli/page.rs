@@ -3,7 +3,7 @@
 use super::verbs::{help, verbs};
 use std::fs;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/cli.md");
 const PAGE_START: &str = "<!-- help: generated from the program -->\n";
 const PAGE_END: &str = "<!-- end of help -->";
 

@@ -7,7 +7,7 @@ const OF_THE_PACKAGE: &str = "rollcall.mesh.v1.rs";
 #[test]
 fn the_generated_code_is_that_of_the_proto_files() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let root = package.join("../../proto");
+    let root = package.join("../../../proto");
     let entries = std::fs::read_dir(root.join("rollcall/mesh/v1")).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|ending| ending == "proto"));

@@ -2,7 +2,7 @@
 
 use crate::world::*;
 
-const GUARANTEES: &str = include_str!("../../../../docs/concepts/guarantees.md");
+const GUARANTEES: &str = include_str!("../../../../../docs/concepts/guarantees.md");
 
 fn of_car(reason: LossReason, count: u64) -> [(Loss, u64); 1] {
     [(Loss::of_client(reason, &client("car")), count)]

@@ -35,7 +35,7 @@ pub(crate) fn containers(from_source: bool) -> Vec<Step> {
 pub(crate) fn package(binary: Option<&str>) -> Vec<Step> {
     let arguments = binary.map_or_else(Vec::new, |binary| vec!["--binary", binary]);
     vec![Step {
-        program: Some(Program::Script("crates/xtask/packaging/build")),
+        program: Some(Program::Script("crates/tools/xtask/packaging/build")),
         ..step("package", &arguments, "fix the error printed above")
     }]
 }
@@ -96,7 +96,7 @@ pub(super) fn openapi_drill() -> Step {
         ..step(
             "openapi",
             &["target/debug/rollcall"],
-            "fix either the OpenAPI description in crates/management/src or the response",
+            "fix either the OpenAPI description in crates/api/management/src or the response",
         )
     }
 }
