@@ -10,7 +10,7 @@
 //!
 //! | modules | responsibility |
 //! |---|---|
-//! | `batch` | the clock, quota, counters and wake-ups that the packets of one read share |
+//! | `batch`, `recent_set` | the clock, quota, counters and wake-ups that the packets of one read share; the duplicate filter |
 //! | `client_session`, `connection`, `subscriptions`, `conditions`, `peers` | session, connection and subscription state; expensive conditions; peer requests |
 //! | `session_events`, `inboxes`, `instance_limits`, `session_limits`, `overload`, `enrichment`, `export`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, overload control, rules, message traces, denials and packet traces |
 //! | `locations`, `delivery`, `sessions`, `retained` | client lookups for pattern routes, delivery to queues, the session life cycle, retained messages |

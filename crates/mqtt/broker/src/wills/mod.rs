@@ -1,5 +1,15 @@
-//! Publishes wills. When a will becomes due, each node reads it from the feed and delivers it to its own subscribers.
-//! Inbox groups also copy it from the feed into their inboxes.
+//! The home of wills. A partition puts a due will into its feed, and six paths deliver it from there:
+//!
+//! | recipient | sender | entry point | feed reader |
+//! |---|---|---|---|
+//! | sessions without an inbox | every node | [`Wills::deliver_due_once`] | `serving`: `events/feed_reader.rs` |
+//! | inboxes | each group's leader | [`Wills::message_for_inboxes`] | `serving`: `events/ingester.rs` |
+//! | shared subscriptions, `p2p` | one replica | [`Wills::deliver_due_on_replica`] | `serving`: `events/feed_reader.rs` |
+//! | the retained store | the partition's leader | `Wills::retain_due` | the same, and `events/retained_wills.rs` |
+//! | all these, after a takeover | the new connection's node | [`Wills::publish_after_takeover`] | `serving`: `events/feed_reader.rs` |
+//! | sinks | one group's leader | [`Wills::message_if_authorized`] | `integration`: `feeds.rs` |
+//!
+//! `reconnect` orders a will before the client's next messages. `docs/internals/life-of-a-will.md` is the code tour.
 
 pub(crate) mod barriers;
 pub(crate) mod catch_up;
