@@ -150,7 +150,7 @@ impl PointToPoint {
         number: Option<u64>,
         slow: &mut Backpressure,
     ) -> bool {
-        let take = || self.queue_to(connection, message, slow);
+        let mut take = || self.queue_to(connection, message, slow);
         let Some(number) = number else { return take() };
         if is_republished_id(number) {
             return self
