@@ -12,7 +12,11 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [checks, test, scenarios]
     # .ci/run needs Debian's packages, and root with network namespaces and loop devices.
     container:
       image: rust:1.95.0-bookworm
@@ -30,4 +34,16 @@ jobs:
           node-version: 20
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/rollcall-ci
+            ~/.m2/repository
+            /usr/local/cargo/registry
+            /usr/local/cargo/bin/cargo-deny
+          key: ${{ matrix.stage }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/run', '.github/workflows/ci.yml') }}
+      - run: .ci/run ${{ matrix.stage }}
+      # Not in .ci/run, whose result must depend on the commit alone.
+      - name: Check security advisories
+        if: matrix.stage == 'checks'
+        run: cargo deny --all-features check advisories

@@ -46,6 +46,7 @@ pub(crate) fn test(lints: bool) -> Vec<Step> {
     steps.retain(|step| matches!(step.name, "build" | "tests"));
     steps.iter_mut().for_each(|step| step.lints = lints);
     if let Some(tests) = steps.last_mut() {
+        tests.timings = true;
         tests.arguments.push("--".to_owned());
         tests.arguments.extend(LONG_TESTS.map(|name| format!("--skip={name}")));
         tests.environment.push((SCENARIO_FILTERS_VARIABLE, CORE_SCENARIOS.join(" ")));
