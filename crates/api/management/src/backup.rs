@@ -1,7 +1,7 @@
 //! Endpoints to download a backup and to restore one into a new cluster. Both stream the file and never hold it in
 //! memory.
 
-use crate::{call::Call, caller::Caller, condition, path::Endpoint};
+use crate::{call::Call, caller::Caller, condition};
 use actix_http::{
     Method, Payload, Request, Response, StatusCode,
     header::{AUTHORIZATION, CONTENT_DISPOSITION, HeaderValue},
@@ -42,17 +42,10 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 const TOKEN_CALLER: &str = "token:backup";
 const ID_DIGITS: usize = 32;
 
-/// Returns the caller if the request has `auth.backup_token` and downloads or confirms a backup. No other code knows
-/// that token, so it is invalid everywhere else.
-pub(super) fn token_caller(
-    worker: &Worker,
-    request: &Request,
-    endpoint: &Endpoint,
-    method: &Method,
-) -> Option<Result<Caller, Problem>> {
-    let is_download = *endpoint == Endpoint::Backup && *method == Method::GET;
-    let token =
-        worker.backup_token.as_deref().filter(|_| is_download || matches!(endpoint, Endpoint::ConfirmBackup(_)))?;
+/// Returns the caller if the request has `auth.backup_token`. No other code knows that token, so it is valid only on
+/// the routes with the flag `BackupToken`.
+pub(super) fn token_caller(worker: &Worker, request: &Request) -> Option<Result<Caller, Problem>> {
+    let token = worker.backup_token.as_deref()?;
     let (scheme, given) = request.head().headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     // The time to compare hashes reveals nothing about the token.
     if !scheme.eq_ignore_ascii_case("bearer") || Sha256::digest(given.trim()) != Sha256::digest(token) {
@@ -60,31 +53,6 @@ pub(super) fn token_caller(
     }
     let account = Account { origin: AccountOrigin::ApiToken, ..Account::new(TOKEN_CALLER, Role::Client) };
     Some(Caller::from_account(&worker.deps, Arc::new(account), source_address(request)))
-}
-
-pub(super) async fn respond(
-    worker: &Worker,
-    caller: Caller,
-    request: &mut Request,
-    method: &Method,
-) -> Result<Response<Body>, Problem> {
-    let call = Call {
-        review: crate::review::Review::new(worker),
-        worker,
-        deps: &worker.deps,
-        caller,
-        received_at: tokio::time::Instant::now(),
-        query: request.uri().query().map(str::to_owned),
-    };
-    if *method == Method::POST {
-        return restore(&call, request).await.map(into_buffered);
-    }
-    let headers_only = *request.method() == Method::HEAD;
-    body::ignore(request).await?;
-    if headers_only {
-        return Ok(into_buffered(download_response(StatusCode::OK)));
-    }
-    take(&call).await
 }
 
 fn download_response(status: StatusCode) -> Response<Bytes> {
@@ -104,7 +72,11 @@ fn download_response(status: StatusCode) -> Response<Bytes> {
         content_type = "application/octet-stream",
     )),
 )]
-pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
+pub(super) async fn take(call: &Call<'_>, request: &mut Request) -> Result<Response<Body>, Problem> {
+    body::ignore(request).await?;
+    if request.method() == Method::HEAD {
+        return Ok(into_buffered(download_response(StatusCode::OK)));
+    }
     call.record_audit(AuditAction::TakeBackup, "", "").await.map_err(|problem| match problem {
         Problem::NO_QUORUM => {
             problem.with_detail("a backup needs a quorum; check that a majority of the nodes is running")

@@ -1,6 +1,5 @@
 //! Authenticates the caller of a management endpoint.
 
-use crate::path::Endpoint;
 use actix_http::Request;
 use rollcall_cluster::ClusterRefusal;
 use rollcall_contracts::{Account, AccountOrigin, Role, SourceAddress};
@@ -20,18 +19,16 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Authenticates the caller and checks its role and the block rules. A stored user of any role may change its own
-    /// password.
+    /// Authenticates the caller and checks its role and the block rules. The stored user `owner` may have any role.
     pub(super) async fn authorize(
         parts: &Dependencies,
         request: &Request,
-        endpoint: &Endpoint,
         wanted: Role,
+        owner: Option<&str>,
     ) -> Result<Self, Problem> {
         let account = authentication::authenticate(parts, request).await?;
-        let own_password = account.origin == AccountOrigin::StoredUser
-            && matches!(endpoint, Endpoint::UserPassword(name) if *name == account.username);
-        if account.role < wanted && !own_password {
+        let is_owner = account.origin == AccountOrigin::StoredUser && owner == Some(account.username.as_str());
+        if account.role < wanted && !is_owner {
             return Err(Problem::ROLE_TOO_LOW);
         }
         Caller::from_account(parts, account, source_address(request))

@@ -8,11 +8,11 @@ use rollcall_cluster::AuditAction;
 use rollcall_contracts::Role;
 use rollcall_http_gateway::{
     body::Body,
-    data_plane::worker::Worker,
     error_response::Problem,
     events::access::StreamReader,
     in_runtime::InRuntime,
     request::{
+        body,
         client_id_path::parse_client_id,
         parameters::{BadParameter, Parameters},
     },
@@ -45,9 +45,10 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     params(("client_id" = Option<String>, Query, description = "only events of this client"), ("prefix" = Option<String>, Query, description = "only events of clients whose id starts with this prefix"), ("kinds" = Option<String>, Query, description = "a comma-separated list of client_connected, client_disconnected, alert_raised and alert_cleared; by default the first two"), ("fleet" = Option<String>, Query, description = "only alerts of this fleet"), ("from" = Option<String>, Query, description = "resume after the event with this id")),
     responses((status = 200, description = "a stream of server-sent events", body = String, content_type = "text/event-stream"), (status = 404, description = "no such fleet")),
 )]
-pub(super) async fn events(worker: &Worker, request: &Request) -> Result<Response<Body>, Problem> {
-    let reader = StreamReader::for_management(&worker.deps, request, Role::Viewer, worker.heartbeat);
-    worker.event_stream(request, reader, false).await
+pub(super) async fn events(call: &Call<'_>, request: &mut Request) -> Result<Response<Body>, Problem> {
+    body::ignore(request).await?;
+    let reader = StreamReader::for_management(call.deps, request, Role::Viewer, call.worker.heartbeat);
+    call.worker.event_stream(request, reader, false).await
 }
 
 /// Returns the presence details of one client.

@@ -1,9 +1,7 @@
 //! The management API on the admin listener: routes each request, authorizes the caller and calls the endpoint's
 //! handler.
 //!
-//! Reads require role `viewer`. Changing nodes, clients and block rules requires `operator`, as do packet traces and
-//! live subscriptions. Changing users, policies, tokens, certificates and device identities requires `admin`, as do
-//! backups and device keys. Users may change their own password. Each kind of resource defines its own roles.
+//! Start reading at `routes/table.rs`, which lists every route with its role and handler.
 
 #![forbid(unsafe_code)]
 
@@ -40,6 +38,7 @@ mod refusals;
 mod resources;
 mod review;
 mod router;
+mod routes;
 mod search;
 mod statistics;
 mod tdmq;

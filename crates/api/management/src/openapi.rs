@@ -1,16 +1,8 @@
 //! Generates and serves the management API's OpenAPI 3.1 document, and serves its viewer page.
 
 use crate::{
-    access::{
-        audit, authenticators, block_rules, certificate_authorities, certificates, explain, login_refresh, policies,
-        policy_changes, policy_import, tokens, user_deletion, user_import, user_list, users,
-    },
-    alarms, backup, clients, cluster, diagnostics, fleets, identities, integration, kicks, log_level, manifests,
-    members,
-    messaging::{device_call, interests, messages, retained, sessions, subscriptions, topic_counters, will},
-    node_status,
-    path::all_routes,
-    quota, rebalance, refusals, resources, search, statistics,
+    resources,
+    routes::{ROUTES, table::Operations},
 };
 use actix_http::{Method, Response, StatusCode};
 use bytes::Bytes;
@@ -41,137 +33,6 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
          once a quorum has committed it. Times are Unix times in milliseconds, unless stated otherwise.",
         license(name = "MIT OR Apache-2.0", identifier = "MIT OR Apache-2.0"),
     ),
-    paths(
-        cluster::get,
-        members::nodes,
-        members::partitions,
-        members::leave,
-        quota::quota,
-        clients::list,
-        clients::get,
-        clients::kick,
-        clients::events,
-        subscriptions::list,
-        subscriptions::add,
-        subscriptions::put,
-        subscriptions::delete,
-        will::get,
-        sessions::list,
-        sessions::get,
-        sessions::delete,
-        kicks::kick,
-        search::clients::find,
-        search::sessions::find,
-        search::subscriptions::find,
-        search::subscriptions::slow,
-        diagnostics::details::get,
-        diagnostics::queue::list,
-        diagnostics::packet_trace::stream,
-        diagnostics::subscribe::stream,
-        interests::topics,
-        interests::routing,
-        interests::shared_groups,
-        topic_counters::list,
-        retained::list,
-        retained::clear,
-        retained::get,
-        retained::delete,
-        messages::publish,
-        device_call::post,
-        integration::history::messages,
-        integration::history::message,
-        integration::history::connections,
-        integration::trace::get,
-        integration::rules::test,
-        integration::rules::counters,
-        integration::blocking::list,
-        integration::blocking::skip,
-        integration::resync::start,
-        integration::connection_test::sink,
-        integration::connection_test::source,
-        integration::status::sink,
-        integration::status::source,
-        integration::status::dead_letters,
-        integration::status::retry_dead_letters,
-        integration::status::delete_dead_letters,
-        integration::source_dead_letters::list,
-        integration::source_dead_letters::retry,
-        integration::source_dead_letters::delete,
-        user_list::list,
-        user_import::import,
-        user_deletion::delete,
-        users::get,
-        users::put,
-        users::set_password,
-        users::delete,
-        policies::list,
-        policy_import::import,
-        policies::get,
-        policies::put,
-        policies::delete,
-        policies::move_to,
-        policy_changes::change,
-        manifests::settings::export,
-        manifests::settings::plan,
-        manifests::settings::apply,
-        manifests::users::check_passwords,
-        manifests::users::apply,
-        explain::explain,
-        block_rules::list,
-        block_rules::get,
-        block_rules::put,
-        block_rules::delete,
-        tokens::list,
-        tokens::get,
-        tokens::issue,
-        tokens::delete,
-        certificate_authorities::list,
-        certificate_authorities::get,
-        certificate_authorities::register,
-        certificate_authorities::set_state,
-        certificate_authorities::delete,
-        certificates::list,
-        certificates::get,
-        certificates::register,
-        certificates::set_state,
-        certificates::delete,
-        identities::list,
-        identities::get,
-        identities::put,
-        identities::delete,
-        identities::keys,
-        identities::bulk::import,
-        identities::bulk::export,
-        alarms::list,
-        statistics::get,
-        alarms::history,
-        fleets::queries::all_counts,
-        fleets::queries::counts,
-        fleets::queries::devices,
-        fleets::queries::flapping,
-        fleets::queries::alerts,
-        fleets::queries::of_client,
-        fleets::retire::post,
-        statistics::fleet_history,
-        node_status::list,
-        node_status::settings,
-        audit::list,
-        refusals::list,
-        authenticators::list,
-        login_refresh::start,
-        login_refresh::get,
-        log_level::get,
-        log_level::put,
-        backup::take,
-        backup::confirm,
-        backup::restore,
-        members::drain,
-        members::undrain,
-        rebalance::get,
-        rebalance::start,
-        rebalance::cancel,
-        resources::kinds,
-    ),
     components(schemas(
         rollcall_api_model::Problem,
         rollcall_api_model::DryRun,
@@ -191,15 +52,16 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         rollcall_api_model::GapEventData,
         rollcall_api_model::EndEventData,
     )),
-    modifiers(&ResourcePaths, &CommonFields),
+    modifiers(&RoutePaths, &CommonFields),
 )]
 struct Description;
 
-/// Adds the operations of every kind of resource.
-struct ResourcePaths;
+/// Adds the operations of the route table and of every kind of resource.
+struct RoutePaths;
 
-impl Modify for ResourcePaths {
+impl Modify for RoutePaths {
     fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
+        document.merge(Operations::openapi());
         RESOURCE_KINDS.iter().for_each(|kind| resources::openapi::describe(document, kind));
     }
 }
@@ -218,13 +80,12 @@ impl Modify for CommonFields {
             Some(vec![SecurityRequirement::new("basic", none), SecurityRequirement::new("token", none)]);
         for (path, item) in &mut document.paths.paths {
             let below = path.strip_prefix(crate::path::PREFIX).unwrap_or_default().to_owned();
-            let route = all_routes().find_map(|(path, route)| (path == below).then_some(route));
             for (method, operation) in operations(item) {
                 let name = below.replace(['/', '-'], "_").replace(['{', '}'], "");
                 operation.operation_id = Some(format!("{}_{name}", method.as_str().to_ascii_lowercase()));
                 operation.tags = below.split('/').next().map(|tag| vec![tag.to_owned()]);
-                if let Some(role) = route.and_then(|route| route.required_role(&method).ok()) {
-                    operation.description = Some(format!("Role `{}` or above.", format!("{role:?}").to_lowercase()));
+                if let Some(route) = ROUTES.iter().find(|route| route.path == below && route.method == method) {
+                    operation.description = Some(format!("Role `{}` or above.", resources::role_name(route.role)));
                 }
                 // A search needs all members to be upgraded.
                 let conflict =
@@ -332,10 +193,8 @@ mod tests {
             }
         }
         let mut served = BTreeSet::new();
-        for (path, route) in all_routes() {
-            for method in route.methods.split(", ").filter(|method| *method != "HEAD") {
-                served.insert((path.clone(), method.to_owned()));
-            }
+        for route in ROUTES.iter() {
+            assert!(served.insert((route.path.clone(), route.method.to_string())), "{} is there twice", route.path);
         }
         assert_eq!(described, served);
     }

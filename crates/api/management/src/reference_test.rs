@@ -1,8 +1,12 @@
 //! `docs/reference/http.md` against the code: every call that there is with its role, and every code of a refusal with its
 //! status.
 
-use crate::router::routes;
+use crate::{
+    resources::role_name,
+    routes::table::{fixed_routes, resource_routes},
+};
 use rollcall_http_gateway::route::{ROUTES, Route};
+use rollcall_resources::DynResourceKind;
 use std::{collections::BTreeSet, fs, path::Path};
 
 /// Words in code letters that stand beside codes in the tables and are none.
@@ -68,7 +72,11 @@ fn the_page_has_every_call_of_the_management_api_with_its_role() {
     }
     let of_page: BTreeSet<_> = documented.iter().map(|(method, path, _)| (method.clone(), path.clone())).collect();
     let mut served = BTreeSet::new();
-    for (method, path, role) in routes() {
+    // The page lists the routes of resources once for all kinds.
+    let mut of_kind = resource_routes(DynResourceKind::find("sinks").unwrap());
+    of_kind.iter_mut().for_each(|route| route.path = route.path.replace("sinks", "{kind}"));
+    for route in fixed_routes().iter().chain(&of_kind) {
+        let (method, path, role) = (route.method.as_str(), &route.path, role_name(route.role));
         let (_, path) = calls(&format!("`{method} /{path}`")).remove(0);
         let roles =
             documented.iter().find(|(m, p, _)| (m.as_str(), p) == (method, &path)).map(|(.., roles)| roles.as_str());

@@ -13,7 +13,10 @@ use rollcall_http_gateway::{
     body::Body,
     data_plane::publish::check_topic_limits,
     error_response::Problem,
-    request::parameters::{BadParameter, Parameters, query_client_id},
+    request::{
+        body,
+        parameters::{BadParameter, Parameters, query_client_id},
+    },
 };
 use rollcall_types::{CLIENT_ID_BYTES_MAX, NodeId, check_topic_filter, split_shared};
 use std::{sync::Arc, time::Duration};
@@ -49,7 +52,8 @@ fn packet_line((node, packet): (Option<NodeId>, TracedPacket), names: &NodeNames
     params(("client_id" = Option<String>, Query, description = "only packets of this client; required without `topic`"), ("topic" = Option<String>, Query, description = "only packets whose topic matches this filter; required without `client_id`"), ("seconds" = Option<u32>, Query, description = "the duration of the trace; the default is 60", minimum = 1, maximum = 3600)),
     responses((status = 200, description = "a stream of JSON Lines with packets and notices; empty lines are heartbeats", body = String, content_type = "application/x-ndjson")),
 )]
-pub(crate) async fn stream(call: &Call<'_>, request: &Request) -> Result<Response<Body>, Problem> {
+pub(crate) async fn stream(call: &Call<'_>, request: &mut Request) -> Result<Response<Body>, Problem> {
+    body::ignore(request).await?;
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let seconds = parameters.number("seconds", 1..=SECONDS_MAX, "seconds must be an integer from 1 to 3600")?;
     let seconds = seconds.unwrap_or(SECONDS_DEFAULT);

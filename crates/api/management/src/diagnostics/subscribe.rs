@@ -13,7 +13,10 @@ use rollcall_http_gateway::{
     body::Body,
     data_plane::publish::check_topic_limits,
     error_response::Problem,
-    request::parameters::{BadParameter, Parameters},
+    request::{
+        body,
+        parameters::{BadParameter, Parameters},
+    },
 };
 use rollcall_types::{QoS, check_topic_filter};
 use std::sync::Arc;
@@ -30,7 +33,8 @@ const FILTER_ERROR: &str = "filter is required and must be a valid topic filter,
     params(("filter" = String, Query, description = "a topic filter", min_length = 1), ("qos" = Option<u8>, Query, description = "the maximum QoS; the default is 1", minimum = 0, maximum = 2)),
     responses((status = 200, description = "a stream of JSON Lines with messages and notices; empty lines are heartbeats", body = String, content_type = "application/x-ndjson")),
 )]
-pub(crate) async fn stream(call: &Call<'_>, request: &Request) -> Result<Response<Body>, Problem> {
+pub(crate) async fn stream(call: &Call<'_>, request: &mut Request) -> Result<Response<Body>, Problem> {
+    body::ignore(request).await?;
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let filter = parameters.get("filter").filter(|filter| check_topic_filter(filter).is_ok());
     let filter = filter.ok_or(BadParameter::Invalid(FILTER_ERROR))?;

@@ -16,7 +16,7 @@ use rollcall_contracts::{DeviceIdentities, StreamTruncated};
 use rollcall_http_gateway::{
     body::Body,
     error_response::Problem,
-    request::body::strip_bom,
+    request::body::{self, strip_bom},
     response::{JSON_LINES, json, uncached_response},
 };
 use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityPageQuery, KeyUpdate, Precondition};
@@ -173,7 +173,8 @@ fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientI
         content_type = "application/x-ndjson",
     )),
 )]
-pub(crate) async fn export(call: &Call<'_>) -> Result<Response<Body>, Problem> {
+pub(crate) async fn export(call: &Call<'_>, request: &mut Request) -> Result<Response<Body>, Problem> {
+    body::ignore(request).await?;
     require_format(call)?;
     call.record_audit(AuditAction::ReadDeviceKeys, "", "all identities").await?;
     let (sender, receiver) = mpsc::channel(BUFFERED_PAGES_MAX);

@@ -9,9 +9,8 @@ pub(super) mod source_dead_letters;
 pub(super) mod status;
 pub(super) mod trace;
 
-use crate::{call::Call, messaging::message::message_response, path::IntegrationEndpoint};
-use actix_http::{Method, Request, Response, StatusCode};
-use bytes::Bytes;
+use crate::{call::Call, messaging::message::message_response};
+use actix_http::StatusCode;
 use rollcall_api_model as api;
 use rollcall_cluster::{AuditAction, ClusterState};
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters};
@@ -22,38 +21,6 @@ use std::pin::pin;
 const LIMIT_DEFAULT: u64 = 100;
 const LIMIT_MAX: u64 = 1_000;
 const AUDIT_FORMAT: u8 = 8;
-
-pub(super) async fn dispatch(
-    call: &Call<'_>,
-    request: &mut Request,
-    method: &Method,
-    endpoint: IntegrationEndpoint,
-) -> Result<Response<Bytes>, Problem> {
-    match endpoint {
-        IntegrationEndpoint::RuleTest => rules::test(call, request).await,
-        IntegrationEndpoint::RuleCounters => rules::counters(call).await,
-        IntegrationEndpoint::SinkTest(name) => Ok(connection_test::sink(call, request, &name).await),
-        IntegrationEndpoint::SourceTest(name) => Ok(connection_test::source(call, request, &name).await),
-        IntegrationEndpoint::BlockingRecords(name) => blocking::list(call, &name).await,
-        IntegrationEndpoint::SkipRecord(name, position) => blocking::skip(call, &name, &position).await,
-        IntegrationEndpoint::Resync(name) => resync::start(call, request, &name).await,
-        IntegrationEndpoint::SinkStatus(name) => status::sink(call, &name).await,
-        IntegrationEndpoint::SourceStatus(name) => status::source(call, &name).await,
-        IntegrationEndpoint::DeadLetters(name) if method == Method::DELETE => {
-            status::delete_dead_letters(call, &name).await
-        }
-        IntegrationEndpoint::DeadLetters(name) => status::dead_letters(call, &name).await,
-        IntegrationEndpoint::RetryDeadLetters(name) => status::retry_dead_letters(call, &name).await,
-        IntegrationEndpoint::SourceDeadLetters(name) if method == Method::DELETE => {
-            source_dead_letters::delete(call, &name).await
-        }
-        IntegrationEndpoint::SourceDeadLetters(name) => source_dead_letters::list(call, &name).await,
-        IntegrationEndpoint::RetrySourceDeadLetters(name) => source_dead_letters::retry(call, &name).await,
-        IntegrationEndpoint::Message(id) => history::message(call, &id).await,
-        IntegrationEndpoint::Trace(id) => trace::get(call, &id).await,
-        IntegrationEndpoint::Connections(client_id) => history::connections(call, &client_id).await,
-    }
-}
 
 fn record_response(Record { id, client_id, username, address, message }: Record) -> api::Record {
     api::Record {

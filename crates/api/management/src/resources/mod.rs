@@ -54,7 +54,7 @@ pub(super) fn kinds(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     Ok(json(StatusCode::OK, &ResourceKinds { kinds: RESOURCE_KINDS.iter().map(info).collect() }))
 }
 
-fn role_name(role: Role) -> String {
+pub(crate) fn role_name(role: Role) -> String {
     format!("{role:?}").to_lowercase()
 }
 
@@ -62,17 +62,15 @@ fn role_name(role: Role) -> String {
 pub(super) async fn respond(
     call: &Call<'_>,
     request: &mut Request,
-    method: &Method,
-    kind: &str,
+    kind: &DynResourceKind,
     name: Option<&str>,
-) -> Result<Response<Bytes>, Problem> {
-    let kind = DynResourceKind::find(kind).ok_or(Problem::NO_SUCH_PATH)?;
-    match handle(call, request, method, kind, name).await {
-        Ok(response) => Ok(response),
+) -> Response<Bytes> {
+    match handle(call, request, kind, name).await {
+        Ok(response) => response,
         Err(problem) => {
             // Drain a small body, so that the client can read the error before the connection closes.
             let _unread = body::ignore(request).await;
-            Ok(problem.response())
+            problem.response()
         }
     }
 }
@@ -80,7 +78,6 @@ pub(super) async fn respond(
 async fn handle(
     call: &Call<'_>,
     request: &mut Request,
-    method: &Method,
     kind: &DynResourceKind,
     name: Option<&str>,
 ) -> Result<Response<Bytes>, DetailedProblem> {
@@ -97,7 +94,7 @@ async fn handle(
         let items = all.into_iter().map(|view| view.body).collect();
         return Ok(json(StatusCode::OK, &Resources { items }));
     };
-    let (status, mut resource) = match *method {
+    let (status, mut resource) = match *request.method() {
         Method::PUT => {
             let only_if = condition::from_request(request)?;
             let mut body = read_json(request, kind).await?;

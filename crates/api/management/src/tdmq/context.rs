@@ -1,14 +1,10 @@
 //! Calls the handlers of `/api/v1` on behalf of an access key.
 
 use super::error::{ApiError, CONFLICT};
-use crate::{
-    call::Call,
-    json_body::problem_response,
-    path::{PREFIX, Route},
-    review::Review,
-};
+use crate::{call::Call, json_body::problem_response, path::PREFIX, review::Review, routes};
 use actix_http::{
     Method, Request,
+    body::MessageBody as _,
     header::{CONTENT_LENGTH, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH},
 };
 use bytes::Bytes;
@@ -16,7 +12,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rollcall_api_model as api;
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::Role;
-use rollcall_http_gateway::error_response::Problem;
+use rollcall_http_gateway::{data_plane::worker::into_buffered, error_response::Problem};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -117,8 +113,8 @@ impl<'a> Context<'a> {
         if let Some(name) = precondition {
             head.headers.insert(name, HeaderValue::from_static("*"));
         }
-        let (route, endpoint) = Route::from_request(request.path(), &method)?;
-        if self.call.caller.account().role < route.required_role(&method)? {
+        let (route, parameters) = routes::find(&method, request.path())?;
+        if self.call.caller.account().role < route.role {
             return Err(Problem::ROLE_TOO_LOW.into());
         }
         let call = Call {
@@ -127,12 +123,15 @@ impl<'a> Context<'a> {
             review: Review::new(self.call.worker),
             ..self.call
         };
-        let response = Box::pin(call.dispatch(&mut request, method, endpoint)).await;
-        let response = response.unwrap_or_else(|problem| problem_response(&request, problem));
-        if response.status().is_success() {
-            return Ok(response.into_body());
+        let response = (route.handler)(&call, &mut request, parameters).await;
+        let response = response.unwrap_or_else(|problem| into_buffered(problem_response(&request, problem)));
+        let status = response.status();
+        // No action uses a route that streams its response.
+        let body = response.into_body().try_into_bytes().map_err(|_| Problem::NO_SUCH_PATH)?;
+        if status.is_success() {
+            return Ok(body);
         }
-        let problem: api::Problem = decode(response.body()).unwrap_or_default();
-        Err(ApiError::from_problem(response.status(), &problem.code, &problem.detail))
+        let problem: api::Problem = decode(&body).unwrap_or_default();
+        Err(ApiError::from_problem(status, &problem.code, &problem.detail))
     }
 }

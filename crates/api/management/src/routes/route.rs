@@ -1,0 +1,110 @@
+//! One row of the route table, and the syntax in which it is written.
+
+use crate::{call::Call, path::PathParameters, resources::problems::DetailedProblem};
+use actix_http::{Method, Request, Response};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use rollcall_contracts::Role;
+use rollcall_http_gateway::{body::Body, data_plane::worker::into_buffered, error_response::Problem, request::body};
+
+type HandlerResult = Result<Response<Body>, Problem>;
+type Handler =
+    dyn for<'a> Fn(&'a Call<'a>, &'a mut Request, PathParameters) -> LocalBoxFuture<'a, HandlerResult> + Send + Sync;
+
+pub(crate) struct Route {
+    /// A GET route also serves HEAD.
+    pub(crate) method: Method,
+    /// The pattern, relative to [`crate::path::PREFIX`]. A segment in braces is a URL-encoded parameter.
+    pub(crate) path: String,
+    /// The minimum role of the caller.
+    pub(crate) role: Role,
+    pub(super) flags: &'static [Flag],
+    pub(crate) handler: Box<Handler>,
+}
+
+impl Route {
+    pub(crate) fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+}
+
+/// An exception to how requests are routed and checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flag {
+    /// The handler evaluates `If-Match` and `If-None-Match`. Other writes reject these headers.
+    Conditional,
+    /// The route has a dry run. Its handler must change nothing except through [`crate::review::Review`].
+    DryRun,
+    /// `auth.backup_token` is accepted in place of the role.
+    BackupToken,
+    /// The stored user that the first path parameter names does not need the role.
+    SelfService,
+    /// The body is a device call, whose timeout also limits the wait for authentication.
+    CallTimeout,
+    /// Other methods on this path go to the next pattern that matches, instead of getting a 405 error.
+    FallThrough,
+}
+
+/// Expands the table into `fixed_routes` and `Operations`. Its first line names the variables that the rows may use.
+macro_rules! route_table {
+    (
+        |$call:ident, $request:ident, $parameters:pat_param|
+        $(
+            $method:ident $path:literal $role:ident $([$($flag:ident),+])?
+                => $($handler:ident)::+($($argument:expr),+) $(.$wait:tt)?;
+        )+
+    ) => {
+        #[allow(unused_variables, reason = "few handlers take every argument")]
+        pub(crate) fn fixed_routes() -> Vec<Route> {
+            vec![$(Route {
+                method: Method::$method,
+                path: $path.to_owned(),
+                role: Role::$role,
+                flags: &[$($(Flag::$flag),+)?],
+                handler: Box::new(|$call, $request, $parameters| {
+                    Box::pin(async move {
+                        let output = $($handler)::+($($argument),+) $(.$wait)?;
+                        output.finish($request).await
+                    })
+                }),
+            }),+]
+        }
+
+        /// The OpenAPI annotations of the table's handlers.
+        #[derive(utoipa::OpenApi)]
+        #[openapi(paths($($($handler)::+),+))]
+        pub(crate) struct Operations;
+    };
+}
+pub(super) use route_table;
+
+/// A type that a handler may return.
+pub(super) trait HandlerOutput {
+    async fn finish(self, request: &mut Request) -> HandlerResult;
+}
+
+impl HandlerOutput for Response<Bytes> {
+    async fn finish(self, _: &mut Request) -> HandlerResult {
+        Ok(into_buffered(self))
+    }
+}
+
+impl HandlerOutput for Result<Response<Bytes>, Problem> {
+    async fn finish(self, _: &mut Request) -> HandlerResult {
+        self.map(into_buffered)
+    }
+}
+
+impl HandlerOutput for Result<Response<Body>, Problem> {
+    async fn finish(self, _: &mut Request) -> HandlerResult {
+        self
+    }
+}
+
+impl HandlerOutput for Result<Response<Bytes>, DetailedProblem> {
+    async fn finish(self, request: &mut Request) -> HandlerResult {
+        // Drain a small body, so that the client can read an error before the connection closes.
+        let _unread = body::ignore(request).await;
+        Ok(into_buffered(self.unwrap_or_else(|problem| problem.response())))
+    }
+}
