@@ -2,8 +2,8 @@
 
 use crate::{
     credentials::{
+        login_cache::{CacheLookup, LoginCache, VerifiedCredential},
         stored_passwords::StoredPasswords,
-        verified_cache::{CacheLookup, VerifiedCache, VerifiedCredential},
         wrong_passwords::{Attempt, WrongPasswords},
     },
     hashing::{pool::HashPool, queue::Class},
@@ -17,7 +17,7 @@ pub(crate) struct ExternalHashes {
     passwords: Arc<StoredPasswords>,
     pool: Arc<HashPool>,
     /// The key includes the stored hash, so an entry never becomes wrong.
-    matches: Arc<VerifiedCache>,
+    matches: Arc<LoginCache>,
     /// The value of every entry. Only the keys matter.
     entry: VerifiedCredential,
     wrong: Arc<WrongPasswords>,
@@ -27,7 +27,7 @@ impl ExternalHashes {
     pub(crate) fn new(passwords: Arc<StoredPasswords>, pool: Arc<HashPool>) -> Self {
         let entry =
             VerifiedCredential { account: Arc::new(Account::anonymous()), version: 0, password_hash: "".into() };
-        ExternalHashes { passwords, pool, matches: Arc::new(VerifiedCache::new()), entry, wrong: Arc::default() }
+        ExternalHashes { passwords, pool, matches: Arc::new(LoginCache::new()), entry, wrong: Arc::default() }
     }
 }
 
@@ -48,7 +48,7 @@ impl PasswordHashing for ExternalHashes {
             return Some(true);
         }
         let key = attempt.key;
-        let is_cached = move |matches: &VerifiedCache| matches!(matches.get(&key, 0), CacheLookup::Current(_));
+        let is_cached = move |matches: &LoginCache| matches!(matches.get(&key, 0), CacheLookup::Current(_));
         if is_cached(&self.matches) {
             // The key may have changed since the match.
             self.passwords.verifiers.offer_external(digest);

@@ -3,10 +3,10 @@
 pub(crate) mod api_token;
 pub(crate) mod basic;
 pub(crate) mod external_hashes;
+pub(crate) mod login_cache;
 pub(crate) mod password;
 pub(crate) mod secret_proof;
 pub(crate) mod stored_passwords;
 pub(crate) mod upgrade;
 pub(crate) mod verification;
-pub(crate) mod verified_cache;
 mod wrong_passwords;

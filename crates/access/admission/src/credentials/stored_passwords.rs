@@ -4,8 +4,8 @@ use crate::{
     AdmissionConfig, UpgradeQueue, UserSource, Verifiers,
     accounts::contract_role,
     credentials::{
+        login_cache::{CacheKey, CacheLookup, LoginCache, VerifiedCredential},
         password,
-        verified_cache::{CacheKey, CacheLookup, VerifiedCache, VerifiedCredential},
     },
     failure_limit::FailureLimit,
     keyed_limit::KeyedLimit,
@@ -50,7 +50,7 @@ pub(crate) enum FastCheck {
 /// The state that callers share with the hashing threads.
 pub(crate) struct StoredPasswords {
     users: Arc<dyn UserSource>,
-    pub(crate) cache: VerifiedCache,
+    pub(crate) cache: LoginCache,
     pub(crate) verifiers: Arc<Verifiers>,
     pub(crate) upgrades: UpgradeQueue,
     pub(crate) failures: FailureLimit,
@@ -64,7 +64,7 @@ impl StoredPasswords {
     pub(crate) fn new(config: &AdmissionConfig, users: Arc<dyn UserSource>) -> Self {
         let verifiers = Arc::new(Verifiers::new(config.password_verifiers, Arc::clone(&users)));
         StoredPasswords {
-            cache: VerifiedCache::new(),
+            cache: LoginCache::new(),
             upgrades: UpgradeQueue::new(Arc::clone(&users), Arc::clone(&verifiers), config.scram),
             failures: FailureLimit::new(config.auth_failures_per_minute),
             metrics: AdmissionMetrics::new(),

@@ -3,8 +3,8 @@
 
 use crate::{
     credentials::{
+        login_cache::CacheKey,
         stored_passwords::{Login, StoredPasswords, UserSnapshot},
-        verified_cache::CacheKey,
     },
     hashing::{
         pool::HashPool,

@@ -1,6 +1,6 @@
 //! Recognizes wrong passwords for the hashes in a backend, so that outdated devices do not occupy the hashing threads.
 
-use crate::credentials::verified_cache::{CacheKey, VerifiedCache};
+use crate::credentials::login_cache::{CacheKey, LoginCache};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 
@@ -18,7 +18,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new(keys: &VerifiedCache, stored: &str, password: &[u8]) -> Self {
+    pub(super) fn new(keys: &LoginCache, stored: &str, password: &[u8]) -> Self {
         let is_distinct = password.len() <= DISTINCT_BYTES_MAX && !password.contains(&0);
         let hash_key = is_distinct.then(|| keys.credentials_key(stored, b""));
         Attempt { key: keys.credentials_key(stored, password), hash_key }
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn only_passwords_that_cannot_match_are_ruled_out() {
-        let (keys, wrong, long) = (VerifiedCache::new(), WrongPasswords::default(), "x".repeat(72));
+        let (keys, wrong, long) = (LoginCache::new(), WrongPasswords::default(), "x".repeat(72));
         let attempt = |stored: &str, password: &str| Attempt::new(&keys, stored, password.as_bytes());
         let ruled_out =
             |stored| ["old", "guess", "new", "new\0", &long].map(|one| wrong.contains(attempt(stored, one)));

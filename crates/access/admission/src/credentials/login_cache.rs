@@ -63,19 +63,19 @@ struct Shard {
     order: VecDeque<CacheKey>,
 }
 
-pub(crate) struct VerifiedCache {
+pub(crate) struct LoginCache {
     keyed_hasher: Sha256,
     shards: Vec<RwLock<Shard>>,
 }
 
-impl VerifiedCache {
+impl LoginCache {
     pub(crate) fn new() -> Self {
         // The key fills exactly one SHA-256 block, so it is compressed only once.
         let mut key = [0_u8; 64];
         rand::rng().fill_bytes(&mut key);
         let mut keyed_hasher = Sha256::new();
         keyed_hasher.update(key);
-        VerifiedCache { keyed_hasher, shards: (0..SHARDS).map(|_| RwLock::default()).collect() }
+        LoginCache { keyed_hasher, shards: (0..SHARDS).map(|_| RwLock::default()).collect() }
     }
 
     /// Returns the cache key for an `Authorization` header value.
