@@ -2,7 +2,7 @@
 
 use crate::{
     credentials::{
-        login_cache::{CacheLookup, LoginCache, VerifiedCredential},
+        login_cache::LoginCache,
         stored_passwords::StoredPasswords,
         wrong_passwords::{Attempt, WrongPasswords},
     },
@@ -10,24 +10,21 @@ use crate::{
     verifiers::key::PasswordDigest,
 };
 use async_trait::async_trait;
-use rollcall_contracts::{Account, HashComparison, PasswordHashing, PresentedCredentials, attempted_name};
+use rollcall_contracts::{HashComparison, PasswordHashing, PresentedCredentials, attempted_name};
 use std::sync::Arc;
 
 pub(crate) struct ExternalHashes {
     passwords: Arc<StoredPasswords>,
     pool: Arc<HashPool>,
     /// The key includes the stored hash, so an entry never becomes wrong.
-    matches: Arc<LoginCache>,
-    /// The value of every entry. Only the keys matter.
-    entry: VerifiedCredential,
+    matches: Arc<LoginCache<()>>,
+    /// Separate from the matches, so that wrong passwords cannot evict them.
     wrong: Arc<WrongPasswords>,
 }
 
 impl ExternalHashes {
     pub(crate) fn new(passwords: Arc<StoredPasswords>, pool: Arc<HashPool>) -> Self {
-        let entry =
-            VerifiedCredential { account: Arc::new(Account::anonymous()), version: 0, password_hash: "".into() };
-        ExternalHashes { passwords, pool, matches: Arc::new(LoginCache::new()), entry, wrong: Arc::default() }
+        ExternalHashes { passwords, pool, matches: Arc::default(), wrong: Arc::default() }
     }
 }
 
@@ -47,9 +44,7 @@ impl PasswordHashing for ExternalHashes {
             self.passwords.metrics.verifier_logins.increment(1);
             return Some(true);
         }
-        let key = attempt.key;
-        let is_cached = move |matches: &LoginCache| matches!(matches.get(&key, 0), CacheLookup::Current(_));
-        if is_cached(&self.matches) {
+        if self.matches.contains(&attempt.key) {
             // The key may have changed since the match.
             self.passwords.verifiers.offer_external(digest);
             return Some(true);
@@ -59,11 +54,11 @@ impl PasswordHashing for ExternalHashes {
         }
         let name = attempted_name(presented.username, presented.client_id);
         let has_failed = self.passwords.failures.has_failed_recently(presented.source, name);
-        let (passwords, matches, entry) = (Arc::clone(&self.passwords), Arc::clone(&self.matches), self.entry.clone());
+        let (passwords, matches) = (Arc::clone(&self.passwords), Arc::clone(&self.matches));
         let wrong = Arc::clone(&self.wrong);
         // The job fills the cache, so that a client that gives up benefits at its next attempt.
         let job = move || {
-            if is_cached(&matches) || passwords.verifiers.matches_external(digest) {
+            if matches.contains(&attempt.key) || passwords.verifiers.matches_external(digest) {
                 return true;
             }
             if wrong.contains(attempt) {
@@ -72,7 +67,7 @@ impl PasswordHashing for ExternalHashes {
             passwords.metrics.password_hashes.increment(1);
             let is_match = compare();
             if is_match {
-                matches.insert(key, entry);
+                matches.insert(attempt.key, ());
                 passwords.verifiers.offer_external(digest);
                 wrong.record_match(attempt);
             } else {

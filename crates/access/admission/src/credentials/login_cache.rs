@@ -1,26 +1,20 @@
-//! Caches verified credentials, so that most requests need no password hash.
+//! A bounded cache for the results of password checks, so that most logins need no password hash.
 //!
 //! The cache key is a SHA-256 hash of a random per-process key and the credentials. Attackers therefore cannot
-//! construct collisions, and no password is stored. An entry is valid only for the version of the user data that it was
-//! verified against. For an older entry, the caller checks that the user still has the same password hash.
+//! construct collisions, and no password is stored.
 
 use parking_lot::RwLock;
 use rand::RngCore;
-use rollcall_contracts::Account;
 use sha2::{Digest, Sha256};
 use std::{
     collections::{HashMap, VecDeque},
     hash::{BuildHasherDefault, Hash, Hasher},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
-/// The maximum number of cached credentials.
-pub(crate) const VERIFIED_MAX: usize = 65_536;
+const ENTRIES_MAX: usize = 65_536;
 const SHARDS: usize = 16;
-const SHARD_MAX: usize = VERIFIED_MAX / SHARDS;
+const SHARD_MAX: usize = ENTRIES_MAX / SHARDS;
 /// The maximum number of recently used entries that an insertion skips before it evicts one anyway.
 const SECOND_CHANCES_MAX: usize = 8;
 
@@ -33,51 +27,35 @@ impl Hash for CacheKey {
     }
 }
 
-#[derive(Clone)]
-pub(crate) struct VerifiedCredential {
-    pub(crate) account: Arc<Account>,
-    /// The version of the user data for which this entry is valid.
-    pub(crate) version: u64,
-    /// The stored hash that the password was verified against.
-    pub(crate) password_hash: Arc<str>,
-}
-
-/// The result of a cache lookup.
-pub(crate) enum CacheLookup {
-    Miss,
-    /// Users and policies have not changed since the credential was verified.
-    Current(Arc<Account>),
-    /// The credential was verified against a different version of the user data.
-    Stale(VerifiedCredential),
-}
-
-struct Entry {
-    verified: VerifiedCredential,
+struct Entry<V> {
+    value: V,
     used: AtomicBool,
 }
 
-#[derive(Default)]
-struct Shard {
-    entries: HashMap<CacheKey, Entry, BuildHasherDefault<KeyHasher>>,
+struct Shard<V> {
+    entries: HashMap<CacheKey, Entry<V>, BuildHasherDefault<KeyHasher>>,
     /// The keys in eviction order. May contain keys that were already removed.
     order: VecDeque<CacheKey>,
 }
 
-pub(crate) struct LoginCache {
+pub(crate) struct LoginCache<V> {
     keyed_hasher: Sha256,
-    shards: Vec<RwLock<Shard>>,
+    shards: Vec<RwLock<Shard<V>>>,
 }
 
-impl LoginCache {
-    pub(crate) fn new() -> Self {
+impl<V> Default for LoginCache<V> {
+    fn default() -> Self {
         // The key fills exactly one SHA-256 block, so it is compressed only once.
         let mut key = [0_u8; 64];
         rand::rng().fill_bytes(&mut key);
         let mut keyed_hasher = Sha256::new();
         keyed_hasher.update(key);
-        LoginCache { keyed_hasher, shards: (0..SHARDS).map(|_| RwLock::default()).collect() }
+        let shard = |_| RwLock::new(Shard { entries: HashMap::default(), order: VecDeque::new() });
+        LoginCache { keyed_hasher, shards: (0..SHARDS).map(shard).collect() }
     }
+}
 
+impl<V> LoginCache<V> {
     /// Returns the cache key for an `Authorization` header value.
     pub(crate) fn header_key(&self, header: &[u8]) -> CacheKey {
         let mut hash = self.keyed_hasher.clone();
@@ -96,28 +74,24 @@ impl LoginCache {
         CacheKey(hash.finalize().into())
     }
 
-    /// Looks up a credential. Finding an up-to-date entry costs only a read lock and one reference count increment.
-    pub(crate) fn get(&self, key: &CacheKey, version: u64) -> CacheLookup {
+    /// Reads an entry under a read lock, and marks it as recently used.
+    pub(crate) fn get<R>(&self, key: &CacheKey, read: impl FnOnce(&V) -> R) -> Option<R> {
         let shard = self.shard(key).read();
-        let Some(entry) = shard.entries.get(key) else { return CacheLookup::Miss };
+        let entry = shard.entries.get(key)?;
         if !entry.used.load(Ordering::Relaxed) {
             entry.used.store(true, Ordering::Relaxed);
         }
-        if entry.verified.version == version {
-            return CacheLookup::Current(Arc::clone(&entry.verified.account));
-        }
-        CacheLookup::Stale(entry.verified.clone())
+        Some(read(&entry.value))
     }
 
-    /// Returns the hash that a cached credential was verified against.
-    pub(crate) fn password_hash(&self, key: &CacheKey) -> Option<Arc<str>> {
-        self.shard(key).read().entries.get(key).map(|entry| Arc::clone(&entry.verified.password_hash))
+    pub(crate) fn contains(&self, key: &CacheKey) -> bool {
+        self.get(key, |_| ()).is_some()
     }
 
-    pub(crate) fn insert(&self, key: CacheKey, verified: VerifiedCredential) {
+    pub(crate) fn insert(&self, key: CacheKey, value: V) {
         let mut shard = self.shard(&key).write();
         let shard = &mut *shard;
-        let before = shard.entries.insert(key, Entry { verified, used: AtomicBool::new(false) });
+        let before = shard.entries.insert(key, Entry { value, used: AtomicBool::new(false) });
         if before.is_some() {
             return;
         }
@@ -147,7 +121,7 @@ impl LoginCache {
         self.shards.iter().map(|shard| shard.read().entries.len()).sum()
     }
 
-    fn shard(&self, key: &CacheKey) -> &RwLock<Shard> {
+    fn shard(&self, key: &CacheKey) -> &RwLock<Shard<V>> {
         &self.shards[usize::from(key.0[31]) % SHARDS]
     }
 }
@@ -165,5 +139,25 @@ impl Hasher for KeyHasher {
 
     fn finish(&self) -> u64 {
         self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_shard_evicts_its_oldest_unused_entry() {
+        let key = |number: usize| {
+            let mut bytes = [0; 32];
+            bytes[..size_of::<usize>()].copy_from_slice(&number.to_ne_bytes());
+            CacheKey(bytes)
+        };
+        let cache = LoginCache::default();
+        (0..SHARD_MAX).for_each(|number| cache.insert(key(number), ()));
+        assert!(cache.contains(&key(0)));
+        cache.insert(key(SHARD_MAX), ());
+        assert_eq!([0, 1, 2, SHARD_MAX].map(|number| cache.contains(&key(number))), [true, false, true, true]);
+        assert_eq!(cache.len(), SHARD_MAX);
     }
 }

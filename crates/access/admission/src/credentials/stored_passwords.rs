@@ -4,7 +4,7 @@ use crate::{
     AdmissionConfig, UpgradeQueue, UserSource, Verifiers,
     accounts::contract_role,
     credentials::{
-        login_cache::{CacheKey, CacheLookup, LoginCache, VerifiedCredential},
+        login_cache::{CacheKey, LoginCache},
         password,
     },
     failure_limit::FailureLimit,
@@ -40,6 +40,15 @@ pub(crate) struct UserSnapshot {
     created_after: Option<ClusterTime>,
 }
 
+#[derive(Clone)]
+pub(crate) struct VerifiedCredential {
+    account: Arc<Account>,
+    /// The version of the user data for which this entry is valid.
+    version: u64,
+    /// The stored hash that the password was verified against.
+    pub(crate) password_hash: Arc<str>,
+}
+
 /// The result of the checks that take microseconds.
 pub(crate) enum FastCheck {
     Correct(Arc<Account>),
@@ -50,7 +59,7 @@ pub(crate) enum FastCheck {
 /// The state that callers share with the hashing threads.
 pub(crate) struct StoredPasswords {
     users: Arc<dyn UserSource>,
-    pub(crate) cache: LoginCache,
+    pub(crate) cache: LoginCache<VerifiedCredential>,
     pub(crate) verifiers: Arc<Verifiers>,
     pub(crate) upgrades: UpgradeQueue,
     pub(crate) failures: FailureLimit,
@@ -64,7 +73,7 @@ impl StoredPasswords {
     pub(crate) fn new(config: &AdmissionConfig, users: Arc<dyn UserSource>) -> Self {
         let verifiers = Arc::new(Verifiers::new(config.password_verifiers, Arc::clone(&users)));
         StoredPasswords {
-            cache: LoginCache::new(),
+            cache: LoginCache::default(),
             upgrades: UpgradeQueue::new(Arc::clone(&users), Arc::clone(&verifiers), config.scram),
             failures: FailureLimit::new(config.auth_failures_per_minute),
             metrics: AdmissionMetrics::new(),
@@ -84,11 +93,11 @@ impl StoredPasswords {
     /// renewed only if the user has the same password hash and was not deleted in between.
     pub(crate) fn cached(&self, key: &CacheKey) -> Option<Arc<Account>> {
         let version = self.users.version();
-        let entry = match self.cache.get(key, version) {
-            CacheLookup::Miss => return None,
-            CacheLookup::Current(account) => return Some(account),
-            CacheLookup::Stale(entry) => entry,
-        };
+        let if_current = |entry: &VerifiedCredential| (entry.version == version).then(|| Arc::clone(&entry.account));
+        if let Some(account) = self.cache.get(key, if_current)? {
+            return Some(account);
+        }
+        let entry = self.cache.get(key, VerifiedCredential::clone)?;
         match self.read_user(&entry.account.username) {
             Some(UserSnapshot { user, created_after, .. })
                 if *user.password_hash == *entry.password_hash && created_after == entry.account.created_after =>

@@ -1,11 +1,7 @@
 //! Recognizes wrong passwords for the hashes in a backend, so that outdated devices do not occupy the hashing threads.
 
 use crate::credentials::login_cache::{CacheKey, LoginCache};
-use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
 
-/// A table that reaches this size is cleared.
-const ENTRIES_MAX: usize = 65_536;
 /// HMAC shortens a longer password, and bcrypt truncates one of 72 bytes. Both pad with zero bytes.
 const DISTINCT_BYTES_MAX: usize = 64;
 
@@ -18,7 +14,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new(keys: &LoginCache, stored: &str, password: &[u8]) -> Self {
+    pub(super) fn new(keys: &LoginCache<()>, stored: &str, password: &[u8]) -> Self {
         let is_distinct = password.len() <= DISTINCT_BYTES_MAX && !password.contains(&0);
         let hash_key = is_distinct.then(|| keys.credentials_key(stored, b""));
         Attempt { key: keys.credentials_key(stored, password), hash_key }
@@ -27,32 +23,24 @@ impl Attempt {
 
 #[derive(Default)]
 pub(super) struct WrongPasswords {
-    mismatches: Mutex<HashSet<CacheKey>>,
+    mismatches: LoginCache<()>,
     /// The attempt that has matched each stored hash, which rules out the others.
-    matched: Mutex<HashMap<CacheKey, CacheKey>>,
+    matched: LoginCache<CacheKey>,
 }
 
 impl WrongPasswords {
     pub(super) fn contains(&self, Attempt { key, hash_key }: Attempt) -> bool {
-        let matched = hash_key.and_then(|hash_key| self.matched.lock().get(&hash_key).copied());
-        matched.is_some_and(|matched| matched != key) || self.mismatches.lock().contains(&key)
+        let matched = hash_key.and_then(|hash_key| self.matched.get(&hash_key, |matched| *matched));
+        matched.is_some_and(|matched| matched != key) || self.mismatches.contains(&key)
     }
 
     pub(super) fn record_match(&self, attempt: Attempt) {
         let Some(hash_key) = attempt.hash_key else { return };
-        let mut matched = self.matched.lock();
-        if matched.len() >= ENTRIES_MAX {
-            matched.clear();
-        }
-        matched.insert(hash_key, attempt.key);
+        self.matched.insert(hash_key, attempt.key);
     }
 
     pub(super) fn record_mismatch(&self, attempt: Attempt) {
-        let mut mismatches = self.mismatches.lock();
-        if mismatches.len() >= ENTRIES_MAX {
-            mismatches.clear();
-        }
-        mismatches.insert(attempt.key);
+        self.mismatches.insert(attempt.key, ());
     }
 }
 
@@ -62,7 +50,7 @@ mod tests {
 
     #[test]
     fn only_passwords_that_cannot_match_are_ruled_out() {
-        let (keys, wrong, long) = (LoginCache::new(), WrongPasswords::default(), "x".repeat(72));
+        let (keys, wrong, long) = (LoginCache::default(), WrongPasswords::default(), "x".repeat(72));
         let attempt = |stored: &str, password: &str| Attempt::new(&keys, stored, password.as_bytes());
         let ruled_out =
             |stored| ["old", "guess", "new", "new\0", &long].map(|one| wrong.contains(attempt(stored, one)));

@@ -200,7 +200,7 @@ impl Admission {
         let Login { key, username, password, source } = login;
         if let Some(account) = self.passwords.cached(&key) {
             // The verifier or upgrade after the first login may have been dropped.
-            if let Some(hash) = self.passwords.cache.password_hash(&key) {
+            if let Some(hash) = self.passwords.cache.get(&key, |entry| Arc::clone(&entry.password_hash)) {
                 self.passwords.verifiers.offer_if_missing(username, password, &hash);
                 self.passwords.upgrades.offer(username, password, &hash);
             }
