@@ -19,8 +19,6 @@ use rollcall_contracts::{
 
 /// Allowed methods of read-only resources on the admin listener.
 pub const READ_METHODS: &str = "GET, HEAD";
-/// Allowed methods of `/api/v1/nodes/{name}`.
-pub const MEMBER_METHODS: &str = "DELETE";
 
 /// RFC 7617, 2.1: user names and passwords are UTF-8.
 const CHALLENGE: &str = r#"Basic realm="rollcall", charset="UTF-8""#;
