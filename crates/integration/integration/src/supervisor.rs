@@ -17,7 +17,7 @@ use std::{
     thread::available_parallelism,
 };
 use tokio::{
-    runtime::{Builder, Runtime},
+    runtime::{Builder, Handle, Runtime},
     sync::Semaphore,
     task::JoinSet,
     time::sleep,
@@ -75,12 +75,17 @@ impl Integration {
 
     /// Runs until the future is dropped.
     pub async fn run(self: Arc<Self>) {
-        self.replication.groups().until_inboxes_bootstrapped().await;
-        tokio::join!(self.supervise(), self.track_usage(), failing_keys::run(&self));
+        let mut threads = Threads(None);
+        self.run_on(move || Ok(threads.runtime()?.handle().clone())).await;
     }
 
-    async fn supervise(self: &Arc<Self>) {
-        let mut threads = Threads(None);
+    /// Like [`Self::run`], but the caller provides the runtime for sinks and sources, as a simulation must.
+    pub async fn run_on(self: Arc<Self>, runtime: impl FnMut() -> io::Result<Handle>) {
+        self.replication.groups().until_inboxes_bootstrapped().await;
+        tokio::join!(self.supervise(runtime), self.track_usage(), failing_keys::run(&self));
+    }
+
+    async fn supervise(self: &Arc<Self>, mut runtime: impl FnMut() -> io::Result<Handle>) {
         let mut running: BTreeMap<InboxGroup, (GroupLeader, JoinSet<()>)> = BTreeMap::new();
         let mut sampled = BTreeMap::new();
         loop {
@@ -105,10 +110,10 @@ impl Integration {
                 {
                     continue;
                 }
-                match threads.runtime() {
+                match runtime() {
                     Ok(runtime) => {
                         let mut task = JoinSet::new();
-                        task.spawn_on(group::run(leader.clone()), runtime.handle());
+                        task.spawn_on(group::run(leader.clone()), &runtime);
                         running.insert(group, (leader, task));
                     }
                     Err(error) => tracing::error!(%error, "cannot start the threads for sinks and sources"),
