@@ -23,7 +23,7 @@ mod world;
 
 pub use cluster::{
     campaign::{Summary, campaign},
-    plan::{Fault, Plan},
+    plan::{Fault, Features, Plan},
     run::{Outcome, rolling_restart, run, scale_in, upgrade},
 };
 pub use fleet::run_fleet;

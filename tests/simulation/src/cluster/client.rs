@@ -1,4 +1,4 @@
-//! An MQTT 5 client that exchanges decoded packets with a node, without delay, and acknowledges what it receives.
+//! An MQTT client that exchanges decoded packets with a node, without delay, and acknowledges what it receives.
 
 use parking_lot::Mutex;
 use rollcall_session::{
@@ -107,11 +107,14 @@ pub(crate) struct ClientSession {
 pub(crate) struct Wire {
     pub(crate) requests: VecDeque<Packet>,
     /// The node reads these even while the requests must wait.
-    pub(crate) acknowledgements: VecDeque<Packet>,
+    acknowledgements: VecDeque<Packet>,
     pub(crate) node_waker: Option<Waker>,
     pub(crate) closed_by_client: bool,
     pub(crate) closed_by_node: bool,
     pub(crate) epoch: Option<Epoch>,
+    /// How many more acknowledgements a slow client sends.
+    acknowledgements_left: Option<usize>,
+    is_mqtt_3: bool,
     has_stopped_reading: bool,
     session: Arc<Mutex<ClientSession>>,
     /// `None` until CONNACK.
@@ -133,7 +136,9 @@ impl Wire {
                 }
             }
             Outgoing::Publish(publish) => self.receive_message(publish),
-            Outgoing::PubRec(id, code) if code.byte() < FAILURE => {
+            // MQTT 3 has no reason codes, so its clients take every acknowledgement for a success.
+            Outgoing::PubAck(id, _) | Outgoing::PubComp(id, _) if self.is_mqtt_3 => self.complete(id, 0),
+            Outgoing::PubRec(id, code) if self.is_mqtt_3 || code.byte() < FAILURE => {
                 self.awaited.entry(id).and_modify(|(packet, _)| *packet = Packet::PubRel(id));
                 self.requests.push_back(Packet::PubRel(id));
             }
@@ -152,6 +157,14 @@ impl Wire {
             Outgoing::UnsubAck(id, _) => self.complete(id, 0),
             Outgoing::PingResp | Outgoing::Auth(_) | Outgoing::Disconnect { .. } => {}
         }
+    }
+
+    pub(crate) fn next_acknowledgement(&mut self) -> Option<Packet> {
+        self.acknowledgements.front()?;
+        if let Some(left) = &mut self.acknowledgements_left {
+            *left = left.checked_sub(1)?;
+        }
+        self.acknowledgements.pop_front()
     }
 
     fn receive_message(&mut self, OutgoingPublish { delivery, packet_id, dup, .. }: OutgoingPublish) {
@@ -194,8 +207,9 @@ pub struct Client(pub(crate) Arc<Mutex<Wire>>);
 
 impl Client {
     pub(crate) fn new(connect: Connect, session: Arc<Mutex<ClientSession>>) -> Self {
+        let is_mqtt_3 = connect.0.protocol != Protocol::V5;
         let requests = VecDeque::from([Packet::Connect(Box::new(connect.0))]);
-        Client(Arc::new(Mutex::new(Wire { requests, session, ..Wire::default() })))
+        Client(Arc::new(Mutex::new(Wire { requests, session, is_mqtt_3, ..Wire::default() })))
     }
 
     pub fn subscribe(&self, filter: &str, qos: QoS) -> Ack {
@@ -295,6 +309,13 @@ impl Client {
     /// Ignores all further packets, like a device that has lost its network. The node does not notice.
     pub fn stop_reading(&self) {
         self.0.lock().has_stopped_reading = true;
+    }
+
+    /// Makes the client slow: it sends at most this many acknowledgements until the next call.
+    pub fn limit_acknowledgements(&self, count: usize) {
+        let mut wire = self.0.lock();
+        wire.acknowledgements_left = Some(count);
+        wire.wake_node();
     }
 
     #[must_use]

@@ -131,7 +131,7 @@ impl Engine {
         if let Some(Poll::Ready(outcome)) = self.outcomes.front_mut().map(|(_, outcome)| outcome.poll_unpin(cx)) {
             return Poll::Ready(self.outcomes.pop_front().map(|(receipt, _)| Event::Published { receipt, outcome }));
         }
-        if let Some(packet) = self.socket.0.lock().acknowledgements.pop_front() {
+        if let Some(packet) = self.socket.0.lock().next_acknowledgement() {
             return Poll::Ready(Some(Event::Packet(packet)));
         }
         let polled = self.poll_step(cx);

@@ -44,7 +44,7 @@ impl Faults {
         self.next_at = now + self.chance.between(50, plan.fault_every_ms_max);
         let (fault, group) = (self.chance.one_of(&plan.faults), self.chance.between(0, plan.partitions.into()));
         let group = self.chance.one_of(&[GroupId::CLUSTER, GroupId(group.try_into().unwrap())]);
-        let any = self.chance.between(1, plan.nodes);
+        let any = self.chance.between(1, world.last_node());
         let node = world.leader_of(group).filter(|_| self.chance.percent(70)).unwrap_or(any);
         let (ms, repair) = self.make(world, plan, fault, node);
         self.repairs.push((now + ms, repair));
@@ -88,7 +88,7 @@ impl Faults {
             },
             Fault::CutParts => {
                 let (with, rest): (Vec<_>, Vec<_>) =
-                    (1..=plan.nodes).partition(|n| *n == node || (*n != other && chance.percent(50)));
+                    (1..=world.last_node()).partition(|n| *n == node || (*n != other && chance.percent(50)));
                 (lasts, cut(world, &with, &rest, World::cut))
             }
             Fault::CutPair => (lasts, cut(world, &[node], &[other], World::cut)),
@@ -96,8 +96,10 @@ impl Faults {
                 let lease_ms = u64::from(plan.lease_ms);
                 let late = Cut::Delays(chance.between(lease_ms / 10, lease_ms / 5));
                 others.iter().for_each(|other| world.cut_one_way(*other, node, late));
+                // A node that joins meanwhile is not cut off, because the repair does not know it.
+                let peers = others.clone();
                 let silence = move |world: &mut World| {
-                    world.others(node).into_iter().for_each(|other| world.cut_one_way(node, other, Cut::Drops))
+                    peers.into_iter().for_each(|other| world.cut_one_way(node, other, Cut::Drops))
                 };
                 self.repairs.push((world.elapsed() + lease_ms, Box::new(silence)));
                 (

@@ -5,6 +5,7 @@ pub(crate) mod client;
 mod devices;
 pub(crate) mod engine;
 pub(crate) mod faults;
+mod integration;
 mod peers;
 pub(crate) mod plan;
 pub(crate) mod program;

@@ -50,6 +50,30 @@ const FAULTS: [Fault; 11] = [
     Fault::SlowDisk,
 ];
 
+/// The optional parts of a fleet run. A part that is off draws no random numbers.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Features {
+    /// Wills, status messages and some commands are retained.
+    pub retained: bool,
+    pub shared_subscriptions: bool,
+    /// The probability that a connection uses MQTT 3.1.1.
+    pub mqtt_3_percent: u64,
+    /// During the faults a node joins, a node leaves, or both.
+    pub membership_changes: bool,
+}
+
+impl Features {
+    /// Any 16 consecutive seeds cover all combinations.
+    fn of(seed: u64) -> Self {
+        Features {
+            retained: seed & 1 != 0,
+            shared_subscriptions: seed & 2 != 0,
+            mqtt_3_percent: if seed & 4 != 0 { 50 } else { 0 },
+            membership_changes: seed & 8 != 0,
+        }
+    }
+}
+
 /// What the seed decided.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -98,6 +122,7 @@ pub struct Plan {
     /// In a fleet, a burst addresses several devices, and one more backend receives all commands. That reveals a
     /// message that overtakes a lookup, but hides a wrong lookup for a device on the backend's node.
     pub monitors_commands: bool,
+    pub features: Features,
 }
 
 /// Two clocks may differ by ten in a thousand; each is within half of that of ideal time.
@@ -153,6 +178,7 @@ impl Plan {
             inboxes: seed % 3 == 2,
             switched_off_percent: 0,
             monitors_commands: false,
+            features: Features::default(),
         }
     }
 
@@ -170,6 +196,7 @@ impl Plan {
             feed_entries_max: GroupsConfig::default().feed_entries_max,
             inboxes: true,
             switched_off_percent: chance.one_of(&[0, 0, 0, 25]),
+            features: Features::of(seed),
             ..Plan::new(seed)
         }
     }

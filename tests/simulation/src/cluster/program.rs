@@ -1,7 +1,7 @@
 //! A process that is a whole member: the parts of `crates/node/node/src/components.rs` that presence and messages depend on.
 
 use crate::{
-    cluster::{peers::Peers, surroundings::Surroundings},
+    cluster::{integration, peers::Peers, surroundings::Surroundings},
     world::{
         journal::{Event, Journal},
         node::{Boot, Seat},
@@ -15,6 +15,7 @@ use rollcall_controller::NodeLeaseGate;
 use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, ROUTE_DIGEST_INTERVAL};
 use rollcall_presence::FeedEntry;
 use rollcall_raft::FeedSink;
+use rollcall_resources::ResourceCatalog;
 use rollcall_serving::{EventDeliveryProgress, Listeners, Member, MemberConfig, ServingLoop};
 use rollcall_types::{Epoch, FeedPosition, NodeId, PartitionId};
 use std::{
@@ -52,6 +53,7 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
     replication.follow_inbox_routes(forwarder.routes());
     replication.filter_feeds(forwarder.clone(), gate.clone());
     let surroundings = Arc::new(Surroundings(boot.seat.policy.clone()));
+    let (catalog, source_limits) = (Arc::<ResourceCatalog>::default(), integration::source_limits(&broker));
     let broker = Broker::new(
         BrokerConfig { node_name: identity.name.0, ..broker },
         Dependencies {
@@ -70,6 +72,7 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
             scale_out: groups.scale_out().clone(),
             session_links: Some(Arc::new(MeshSessionLinks { groups, forwarder: forwarder.clone() })),
             event_progress: Some(progress.clone()),
+            resources: catalog.clone(),
             ..Extensions::default()
         },
     );
@@ -82,6 +85,9 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, broker: Broke
     let (tasks, duties) = (TaskTracker::new(), CancellationToken::new());
     member.spawn_background_tasks(&tasks, &duties);
     tasks.spawn(peers.clone().follow_members());
+    if boot.stores.spools.get().is_some() {
+        tasks.spawn(integration::run(member.clone(), catalog, source_limits));
+    }
     let stop = duties.clone();
     tasks.spawn(async move { forwarder.send_digests_periodically(ROUTE_DIGEST_INTERVAL, stop).await });
     boot.found(&replication).await;

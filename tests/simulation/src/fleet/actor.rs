@@ -4,17 +4,19 @@ use crate::{
     cluster::client::{Ack, Client, ClientSession, Connect},
     fleet::{
         Context, DEVICES,
-        ledger::{Origin, name_of},
+        ledger::{Origin, SHARE_PREFIX, name_of},
+        retained,
     },
     judge::invariants::Verdict,
 };
 use parking_lot::Mutex;
-use rollcall_types::QoS;
+use rollcall_types::{Protocol, QoS};
 use std::sync::Arc;
 
 const ANY_QOS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 /// The maximum number of messages that a client publishes at once.
 const BURST_MAX: u64 = 3;
+const RETAINED_COMMANDS_PERCENT: u64 = 25;
 /// The delay after a node has closed or rejected a connection.
 const RECONNECT_DELAY_MS: u64 = 100;
 
@@ -33,7 +35,10 @@ pub(super) struct Role {
     /// The topic of the will, and of the first message of each connection.
     pub(super) status_topic: Option<String>,
     pub(super) bursts_per_second: u64,
-    pub(super) stay_ms_max: u64,
+    /// With `None`, the client stays until its node closes the connection.
+    pub(super) stay_ms_max: Option<u64>,
+    /// From this time on the client does not connect again, so that its will stays retained.
+    pub(super) retires_at_ms: Option<u64>,
 }
 
 pub(super) struct Actor {
@@ -74,6 +79,7 @@ impl Actor {
     pub(super) fn check_served(&self) -> Verdict {
         match &self.connection {
             Some(client) if self.is_accepted && !client.awaits_response() => Ok(()),
+            None if self.role.retires_at_ms.is_some() => Ok(()),
             _ => Err(("majority_serves", format!("{} waits for a response", self.role.client_id))),
         }
     }
@@ -81,7 +87,7 @@ impl Actor {
     pub(super) fn step(&mut self, context: &mut Context) -> Verdict {
         let is_due = context.world.elapsed() >= self.due_at_ms;
         let Some(client) = self.connection.clone() else {
-            if is_due {
+            if is_due && self.role.retires_at_ms.is_none_or(|at| context.world.elapsed() < at) {
                 self.connect(context);
             }
             return Ok(());
@@ -112,15 +118,24 @@ impl Actor {
         if self.session.is_none() {
             self.is_persistent =
                 sessions == Sessions::Persistent || (sessions == Sessions::Mixed && chance.percent(50));
-            self.qos = chance.one_of(&ANY_QOS[usize::from(self.is_persistent)..]);
+            let needs_acknowledgements = self.is_persistent || self.role.filter.starts_with(SHARE_PREFIX);
+            self.qos = chance.one_of(&ANY_QOS[usize::from(needs_acknowledgements)..]);
         }
         let mut connect = if self.is_persistent { Connect::persistent(id) } else { Connect::clean(id) };
         connect.0.clean_start = self.session.is_none() && sessions != Sessions::Persistent;
+        let features = context.plan.features;
+        // MQTT 3 cannot replace a session with a persistent one.
+        let needs_mqtt_5 = self.is_persistent && connect.0.clean_start;
+        if features.mqtt_3_percent > 0 && !needs_mqtt_5 && chance.percent(features.mqtt_3_percent) {
+            connect.0.protocol = Protocol::V311;
+        }
         let (node, will, will_qos) =
-            (chance.between(1, context.plan.nodes), format!("will{}", context.sockets), chance.one_of(&ANY_QOS));
-        let mut line = format!("connects to node {node}, persistent: {}", self.is_persistent);
+            (chance.between(1, context.world.last_node()), format!("will{}", context.sockets), chance.one_of(&ANY_QOS));
+        let mut line =
+            format!("connects to node {node} with {:?}, persistent: {}", connect.0.protocol, self.is_persistent);
         if let Some(topic) = &self.role.status_topic {
-            connect = connect.will(topic, &will, will_qos);
+            let with_will = if features.retained { Connect::retained_will } else { Connect::will };
+            connect = with_will(connect, topic, &will, will_qos);
             line = format!("{line}, {will} at {will_qos:?}");
         }
         self.note(context, &line);
@@ -133,8 +148,8 @@ impl Actor {
             &format!("has CONNACK, epoch {}, session present: {}", client.epoch(), client.session_present()),
         );
         self.is_accepted = true;
-        let stay_ms_max = self.role.stay_ms_max / context.chance.one_of(&[1, 1, 1, 100]);
-        self.due_at_ms = context.world.elapsed() + context.chance.between(0, stay_ms_max);
+        let stay_ms_max = self.role.stay_ms_max.map(|max| max / context.chance.one_of(&[1, 1, 1, 100]));
+        self.due_at_ms = stay_ms_max.map_or(u64::MAX, |max| context.world.elapsed() + context.chance.between(0, max));
         if self.session.is_some() && !client.session_present() {
             // A clean start that timed out may still be committed, and then ends a later session.
             if self.role.sessions == Sessions::Persistent {
@@ -171,7 +186,10 @@ impl Actor {
         }
         for message in client.take_received() {
             let Some(name) = name_of(&message) else { continue };
-            self.note(context, &format!("receives {name}"));
+            self.note(
+                context,
+                &format!("receives {}{name} at {:?}", if message.retain { "retained " } else { "" }, message.qos),
+            );
             context.ledger.receive(session, &name, &message)?;
         }
         Ok(())
@@ -190,14 +208,18 @@ impl Actor {
     fn publish(&self, client: &Client, topic: &str, qos: QoS, context: &mut Context) {
         let (payload, origin) =
             (context.ledger.next_payload(), Origin::Connection(self.role.client_id.clone(), client.epoch()));
-        self.note(context, &format!("publishes {payload} to {topic} at {qos:?}"));
-        let ack = client.publish(topic, &payload, qos);
-        context.ledger.record(payload, origin, topic, qos, Some(ack));
+        let is_status = self.role.status_topic.as_deref() == Some(topic);
+        let retain = context.plan.features.retained && (is_status || context.chance.percent(RETAINED_COMMANDS_PERCENT));
+        self.note(context, &format!("publishes {payload} to {topic} at {qos:?}, retain: {retain}"));
+        let ack =
+            if retain { client.publish_retained(topic, &payload, qos) } else { client.publish(topic, &payload, qos) };
+        context.ledger.record(payload, origin, topic, qos, Some(ack)).retain = retain;
     }
 
     /// A client keeps its session while it is owed a message, so that a loss is still visible at the end of the run.
     fn leave(&mut self, client: &Client, session: usize, context: &mut Context) {
-        let is_complete = context.ledger.check_complete(session).is_ok();
+        let is_complete = context.ledger.check_complete(session).is_ok()
+            && retained::check_complete(&context.ledger, session).is_ok();
         if !is_complete && !self.is_persistent {
             return;
         }
@@ -218,6 +240,9 @@ impl Actor {
     }
 
     fn drop_connection(&mut self, context: &mut Context, offline_ms: u64) {
+        if let Some(session) = self.session {
+            context.ledger.record_disconnect(session);
+        }
         (self.connection, self.is_accepted, self.due_at_ms) = (None, false, context.world.elapsed() + offline_ms);
         if !self.is_persistent {
             self.end_session(context);

@@ -1,11 +1,14 @@
 //! Records what is published and what each session receives, and checks the guarantees for messages.
 
 use crate::{
-    cluster::client::{Ack, Received},
+    cluster::{
+        client::{Ack, Received},
+        plan::Ms,
+    },
     judge::invariants::Verdict,
 };
 use rollcall_presence::{FeedEntry, Transition};
-use rollcall_types::{Epoch, PartitionId, QoS};
+use rollcall_types::{Epoch, Owner, PartitionId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ARRIVES: &str = "message_after_suback_arrives";
@@ -13,6 +16,7 @@ const ARRIVES: &str = "message_after_suback_arrives";
 const EVENT_TOPIC: &str = "$events/client";
 /// Matches the commands for all devices, which also share one order.
 pub(super) const ALL_COMMANDS: &str = "devices/+/commands";
+pub(super) const SHARE_PREFIX: &str = "$share/";
 
 /// Messages with the same origin, topic and QoS are delivered in order.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -22,29 +26,50 @@ pub(super) enum Origin {
     Feed(PartitionId),
 }
 
-struct Published {
+pub(super) struct Published {
     /// The payload, or the position of an event.
-    name: String,
-    origin: Origin,
-    topic: String,
-    qos: QoS,
+    pub(super) name: String,
+    pub(super) origin: Origin,
+    pub(super) topic: String,
+    pub(super) qos: QoS,
+    pub(super) retain: bool,
+    pub(super) at: Ms,
+    pub(super) acknowledged_at: Option<Ms>,
     /// `None` for wills and events, which are recorded when they are committed.
     ack: Option<Ack>,
-    is_resent: bool,
+    pub(super) is_resent: bool,
     /// True for the will of a takeover that its publisher has not confirmed.
-    is_reissued: bool,
+    pub(super) is_reissued: bool,
     /// For the will of a takeover: the new connection, whose node publishes it.
     publisher: Option<Origin>,
+    /// For a will: the replicas of its partition that were serving when it became due.
+    pub(super) replicas: Vec<Owner>,
+}
+
+pub(super) struct Arrival {
+    pub(super) number: usize,
+    pub(super) at: Ms,
+    pub(super) delivery: Received,
+}
+
+/// What happened to a session, for the checks of retained messages and shared subscriptions.
+#[derive(Default)]
+pub(super) struct Timeline {
+    pub(super) began_at: Ms,
+    pub(super) subscribed_at: Ms,
+    pub(super) disconnects: Vec<Ms>,
+    pub(super) arrivals: Vec<Arrival>,
 }
 
 /// A session with one subscription. Messages are identified by their index in the ledger.
-struct Session {
-    client_id: String,
-    filter: String,
+pub(super) struct Session {
+    pub(super) client_id: String,
+    pub(super) filter: String,
     qos: QoS,
-    is_persistent: bool,
+    pub(super) is_persistent: bool,
     /// True from the SUBACK to the end of the session.
-    is_subscribed: bool,
+    pub(super) is_subscribed: bool,
+    pub(super) timeline: Timeline,
     /// The matching messages that were published after the SUBACK and have not arrived.
     missing: BTreeSet<usize>,
     received: BTreeSet<usize>,
@@ -55,13 +80,30 @@ struct Session {
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    messages: Vec<Published>,
-    by_name: BTreeMap<String, usize>,
-    sessions: Vec<Session>,
+    now: Ms,
+    pub(super) messages: Vec<Published>,
+    pub(super) by_name: BTreeMap<String, usize>,
+    pub(super) sessions: Vec<Session>,
+    /// The epoch of each client's latest claim.
+    pub(super) epochs: BTreeMap<String, Epoch>,
+    pub(super) alive: BTreeSet<Owner>,
+    /// The times at which an incarnation ended, or was alive but not serving.
+    pub(super) failures: Vec<Ms>,
     pub(super) deliveries: u64,
 }
 
 impl Ledger {
+    /// Advances the time, and records the acknowledgements and fences since the last call.
+    pub(super) fn advance(&mut self, now: Ms, alive: BTreeSet<Owner>) {
+        for message in self.messages.iter_mut().filter(|one| one.acknowledged_at.is_none() && one.is_acknowledged()) {
+            message.acknowledged_at = Some(now);
+        }
+        if !self.alive.is_subset(&alive) {
+            self.failures.push(now);
+        }
+        (self.now, self.alive) = (now, alive);
+    }
+
     pub(super) fn begin_session(&mut self, client_id: &str, filter: &str, qos: QoS, is_persistent: bool) -> usize {
         let (client_id, filter) = (client_id.to_owned(), filter.to_owned());
         let (is_subscribed, missing, received, repeated, latest) = Default::default();
@@ -75,12 +117,20 @@ impl Ledger {
             received,
             repeated,
             latest,
+            timeline: Timeline { began_at: self.now, ..Timeline::default() },
         });
         self.sessions.len() - 1
     }
 
     pub(super) fn set_subscribed(&mut self, session: usize, is_subscribed: bool) {
         self.sessions[session].is_subscribed = is_subscribed;
+        if is_subscribed {
+            self.sessions[session].timeline.subscribed_at = self.now;
+        }
+    }
+
+    pub(super) fn record_disconnect(&mut self, session: usize) {
+        self.sessions[session].timeline.disconnects.push(self.now);
     }
 
     pub(super) fn is_subscribed(&self, session: usize) -> bool {
@@ -91,9 +141,16 @@ impl Ledger {
         format!("m{}", self.messages.len())
     }
 
-    pub(super) fn record(&mut self, name: String, origin: Origin, topic: &str, qos: QoS, ack: Option<Ack>) {
+    pub(super) fn record(
+        &mut self,
+        name: String,
+        origin: Origin,
+        topic: &str,
+        qos: QoS,
+        ack: Option<Ack>,
+    ) -> &mut Published {
         let number = self.messages.len();
-        for session in self.sessions.iter_mut().filter(|s| s.is_subscribed && matches_filter(&s.filter, topic)) {
+        for session in self.sessions.iter_mut().filter(|s| s.is_subscribed && !s.is_shared() && s.matches(topic)) {
             session.missing.insert(number);
         }
         self.by_name.insert(name.clone(), number);
@@ -102,11 +159,16 @@ impl Ledger {
             origin,
             topic: topic.to_owned(),
             qos,
+            retain: false,
+            at: self.now,
+            acknowledged_at: None,
             ack,
             is_resent: false,
             is_reissued: false,
             publisher: None,
+            replicas: Vec::new(),
         });
+        &mut self.messages[number]
     }
 
     pub(super) fn record_resent(&mut self, payload: &str) {
@@ -114,32 +176,50 @@ impl Ledger {
     }
 
     /// Records the will or the event of a committed feed entry. `next` is the entry after it.
-    pub(super) fn record_entry(&mut self, partition: PartitionId, entry: &FeedEntry, next: Option<&FeedEntry>) {
+    pub(super) fn record_entry(
+        &mut self,
+        partition: PartitionId,
+        entry: &FeedEntry,
+        next: Option<&FeedEntry>,
+        replicas: Vec<Owner>,
+    ) {
+        if matches!(entry.transition, Transition::Connected) {
+            self.epochs.insert(entry.client_id.as_str().to_owned(), entry.epoch);
+        }
         if matches!(entry.transition, Transition::Alert(_)) {
             return;
         }
         if let Transition::WillReissued(will) = &entry.transition {
             let number = self.by_name[&*String::from_utf8_lossy(&will.message.payload)];
             self.messages[number].is_reissued = true;
+            self.messages[number].replicas = replicas;
             return;
         }
         let Transition::WillDue(will) = &entry.transition else {
             let name = format!("event {partition}/{}/{}", entry.position.index.0, entry.position.ordinal);
-            return self.record(name, Origin::Feed(partition), EVENT_TOPIC, QoS::AtLeastOnce, None);
+            self.record(name, Origin::Feed(partition), EVENT_TOPIC, QoS::AtLeastOnce, None);
+            return;
         };
         let (client_id, message) = (entry.client_id.as_str().to_owned(), &will.message);
         let name = String::from_utf8_lossy(&message.payload).into_owned();
-        self.record(name, Origin::Will(client_id.clone(), entry.epoch), &message.topic, message.qos, None);
+        let recorded =
+            self.record(name, Origin::Will(client_id.clone(), entry.epoch), &message.topic, message.qos, None);
         let takeover = next.filter(|next| next.triggered_will(entry));
-        self.messages.last_mut().unwrap().publisher = takeover.map(|next| Origin::Connection(client_id, next.epoch));
+        (recorded.retain, recorded.replicas) = (message.retain, replicas);
+        recorded.publisher = takeover.map(|next| Origin::Connection(client_id, next.epoch));
     }
 
-    /// Checks a delivery for duplicates and order.
+    /// Checks a delivery for duplicates and order. `retained.rs` and `shares.rs` check their deliveries later.
     pub(super) fn receive(&mut self, session: usize, name: &str, delivery: &Received) -> Verdict {
         let (number, session) = (self.by_name[name], &mut self.sessions[session]);
         let (message, client_id) = (&self.messages[number], &session.client_id);
-        if !matches_filter(&session.filter, &message.topic) {
+        if !session.matches(&message.topic) {
             return Err(("only_subscribers_receive", format!("{client_id} receives {name} on {}", message.topic)));
+        }
+        session.timeline.arrivals.push(Arrival { number, at: self.now, delivery: delivery.clone() });
+        if delivery.retain || session.is_shared() {
+            self.deliveries += 1;
+            return Ok(());
         }
         session.missing.remove(&number);
         if !session.received.insert(number) {
@@ -154,15 +234,9 @@ impl Ledger {
             }
         }
         self.deliveries += 1;
-        if let Origin::Will(owner, epoch) = &message.origin {
-            let earlier = session.latest.iter().find(|((origin, topic, _), _)| {
-                *topic == message.topic
-                    && matches!(origin, Origin::Connection(id, later) if id == owner && later > epoch)
-            });
-            if let Some((_, earlier)) = earlier {
-                let earlier = &self.messages[*earlier].name;
-                return Err(("will_precedes_next_connection", format!("{client_id} receives {name} after {earlier}")));
-            }
+        let mut latest = session.latest.values().map(|number| &self.messages[*number]);
+        if let Some(Published { name: earlier, .. }) = latest.find(|earlier| message.is_will_before(earlier)) {
+            return Err(("will_precedes_next_connection", format!("{client_id} receives {name} after {earlier}")));
         }
         if message.is_resent {
             return Ok(());
@@ -219,7 +293,30 @@ impl Ledger {
     }
 }
 
+impl Session {
+    pub(super) fn is_shared(&self) -> bool {
+        self.filter.starts_with(SHARE_PREFIX)
+    }
+
+    pub(super) fn matches(&self, topic: &str) -> bool {
+        let shared = self.filter.strip_prefix(SHARE_PREFIX).and_then(|rest| rest.split_once('/'));
+        matches_filter(shared.map_or(self.filter.as_str(), |(_, filter)| filter), topic)
+    }
+}
+
 impl Published {
+    pub(super) fn is_will(&self) -> bool {
+        matches!(self.origin, Origin::Will(..))
+    }
+
+    /// Returns true if this is a will, and a later connection of its client published `other` on the same topic.
+    pub(super) fn is_will_before(&self, other: &Published) -> bool {
+        let (Origin::Will(owner, epoch), Origin::Connection(id, later)) = (&self.origin, &other.origin) else {
+            return false;
+        };
+        id == owner && later > epoch && self.topic == other.topic
+    }
+
     fn sequence(&self) -> (Origin, String, QoS) {
         let topic = if matches_filter(ALL_COMMANDS, &self.topic) { ALL_COMMANDS } else { self.topic.as_str() };
         (self.origin.clone(), topic.to_owned(), self.qos)

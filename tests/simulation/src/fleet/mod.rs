@@ -2,9 +2,15 @@
 //!
 //! Devices subscribe to `devices/ID/#` and have wills. Backends send them commands, and subscribe to their status or to
 //! client events. Idle clients keep the pattern announced. `ledger.rs` checks what each session receives.
+//! `retained.rs`, `shares.rs` and `membership.rs` check the optional [`crate::Features`].
 
 mod actor;
+#[cfg(test)]
+mod checks_test;
 mod ledger;
+mod membership;
+mod retained;
+mod shares;
 
 use crate::{
     cluster::{
@@ -20,26 +26,32 @@ use crate::{
     world::{World, chance::Chance, journal::Journal, node::Boot},
 };
 use actor::{Actor, Role, Sessions};
-use ledger::{ALL_COMMANDS, Ledger};
+use ledger::{ALL_COMMANDS, Ledger, SHARE_PREFIX};
+use membership::Membership;
 use parking_lot::Mutex;
 use rollcall_broker::BrokerConfig;
 use rollcall_contracts::mutants::{Mutant, SIMULATED};
-use rollcall_types::{FeedPosition, NodeId, PartitionId, QoS, partition_of};
+use rollcall_types::{FeedPosition, NodeId, Owner, PartitionId, QoS, partition_of};
 use std::{collections::BTreeMap, sync::Arc};
 
 const DEVICES: u64 = 6;
+/// The number of further devices that go offline permanently, in a run with retained messages.
+const RETIRING_DEVICES: u64 = 4;
+const MEMBERS_PER_SHARE: u64 = 3;
 const BACKEND_FILTERS: [&str; 4] = ["devices/+/status", "status/+", "devices/+/status", "$events/+"];
 /// The timeout for the start, and for the recovery after the faults. It covers a publish that waits 30 s for a will.
 const SETTLE_TIMEOUT_MS: u64 = 45_000;
 /// How long clients are active before the first fault and after the last one.
 const HEALTHY_MS: u64 = 1000;
+/// How long a new subscriber collects retained messages.
+const RETAINED_READ_MS: u64 = 300;
 const IDLE_RECONNECT_INTERVAL_MS: u64 = 500;
 
 /// Runs a plan from [`Plan::for_fleet`], with a mutant if one is given.
 #[must_use]
 pub fn run_fleet(plan: Plan, mutant: Option<Mutant>) -> Outcome {
     SIMULATED.set(mutant);
-    let mut fleet = Fleet { context: Context::start(plan), actors: Vec::new(), idle: Vec::new() };
+    let mut fleet = Fleet { context: Context::start(plan), actors: Vec::new(), idle: Vec::new(), membership: None };
     let failure = fleet.run().err();
     let Context { plan, world, judge, ledger, sockets, .. } = fleet.context;
     let figures = Figures { messages: ledger.deliveries, connections: sockets.into(), ..judge.figures() };
@@ -107,11 +119,19 @@ impl Context {
         if self.world.elapsed().is_multiple_of(LOOK_MS) {
             self.world.look();
         }
+        let cluster = self.judge.cluster();
+        let alive = || cluster.alive_incarnations().map(|(node, incarnation)| Owner { node, incarnation });
+        self.ledger.advance(self.world.elapsed(), alive().collect());
+        if alive().any(|owner| !self.world.nodes[&owner.node].serves()) {
+            self.ledger.failures.push(self.world.elapsed());
+        }
         for partition in (0..self.plan.partitions).map(PartitionId) {
             let recorded = self.recorded.entry(partition).or_default();
             let mut entries = self.judge.events.after(partition, *recorded).peekable();
             while let Some(entry) = entries.next() {
-                self.ledger.record_entry(partition, entry, entries.peek().copied());
+                let replicas = alive().filter(|owner| cluster.replicas_of(partition).contains(&owner.node));
+                let serving = replicas.filter(|owner| self.world.nodes[&owner.node].serves()).collect();
+                self.ledger.record_entry(partition, entry, entries.peek().copied(), serving);
                 *recorded = entry.position;
             }
         }
@@ -124,6 +144,7 @@ struct Fleet {
     actors: Vec<Actor>,
     /// The idle clients and their nodes.
     idle: Vec<(u64, Option<Client>)>,
+    membership: Option<Membership>,
 }
 
 impl Fleet {
@@ -131,8 +152,17 @@ impl Fleet {
         self.settle(Fleet::check_ready)?;
         self.add_idle_clients();
         self.add_actors();
+        let features = self.context.plan.features;
+        if features.retained {
+            self.add_retiring_devices();
+        }
+        if features.shared_subscriptions {
+            self.add_share_members();
+        }
         self.pass(HEALTHY_MS)?;
         self.context.world.weather(self.context.plan.weather);
+        let Context { plan, world, judge, .. } = &self.context;
+        self.membership = features.membership_changes.then(|| Membership::new(plan, world, judge.cluster()));
         let mut faults = Faults::new(&self.context.world);
         for _ in 0..self.context.plan.faults_ms {
             if let Some(fault) = faults.step(&mut self.context.world, &self.context.plan) {
@@ -147,8 +177,29 @@ impl Fleet {
         self.context.is_quiet = true;
         self.settle(|fleet| {
             fleet.actors.iter().try_for_each(Actor::check_served)?;
-            fleet.context.ledger.check_all()
-        })
+            let ledger = &fleet.context.ledger;
+            ledger.check_all()?;
+            (0..ledger.sessions.len()).try_for_each(|session| retained::check_complete(ledger, session))?;
+            shares::check_complete(ledger)
+        })?;
+        retained::check_arrivals(&self.context.ledger)?;
+        shares::check_arrivals(&self.context.ledger)?;
+        if features.retained { self.check_retained_store() } else { Ok(()) }
+    }
+
+    /// Reads the store until it is correct, because no acknowledgement shows when a will has been retained.
+    fn check_retained_store(&mut self) -> Verdict {
+        let deadline = self.context.world.elapsed() + SETTLE_TIMEOUT_MS;
+        loop {
+            let node = self.context.chance.between(1, self.context.world.last_node());
+            let reader = self.context.connect(node, Connect::clean("reader"), Arc::default());
+            reader.subscribe("#", QoS::AtMostOnce);
+            self.pass(RETAINED_READ_MS)?;
+            let verdict = retained::check_store(&self.context.ledger, &reader.payloads());
+            if verdict.is_ok() || self.context.world.elapsed() >= deadline {
+                return verdict;
+            }
+        }
     }
 
     /// Makes most nodes and inbox groups fold the devices' subscriptions.
@@ -179,7 +230,8 @@ impl Fleet {
                 sessions: chance.one_of(&kinds),
                 status_topic: Some(status_topic),
                 bursts_per_second: 1,
-                stay_ms_max,
+                stay_ms_max: Some(stay_ms_max),
+                retires_at_ms: None,
             }));
         }
         let monitor = self.context.plan.monitors_commands.then_some(ALL_COMMANDS);
@@ -190,13 +242,50 @@ impl Fleet {
                 sessions: chance.one_of(&kinds),
                 status_topic: None,
                 bursts_per_second: chance.between(1, 8),
-                stay_ms_max: stay_ms_max * chance.between(1, 8),
+                stay_ms_max: Some(stay_ms_max * chance.between(1, 8)),
+                retires_at_ms: None,
             }));
         }
     }
 
+    fn add_retiring_devices(&mut self) {
+        let Context { plan, world, chance, .. } = &mut self.context;
+        for id in (DEVICES..DEVICES + RETIRING_DEVICES).map(|number| format!("d{number}")) {
+            self.actors.push(Actor::new(Role {
+                filter: format!("devices/{id}/#"),
+                status_topic: Some(format!("devices/{id}/status")),
+                client_id: id,
+                sessions: Sessions::Clean,
+                bursts_per_second: 0,
+                stay_ms_max: Some(plan.stay_ms_max),
+                retires_at_ms: Some(world.elapsed() + HEALTHY_MS + chance.below(plan.faults_ms)),
+            }));
+        }
+    }
+
+    /// Clean members do not leave, because each departure would excuse the loss of the messages in flight.
+    fn add_share_members(&mut self) {
+        let persistent = ("persistent", Sessions::Persistent, Some(2 * self.context.plan.stay_ms_max));
+        for (share, sessions, stay_ms_max) in [("clean", Sessions::Clean, None), persistent] {
+            for number in 0..MEMBERS_PER_SHARE {
+                self.actors.push(Actor::new(Role {
+                    client_id: format!("{share}-member{number}"),
+                    filter: format!("{SHARE_PREFIX}{share}/devices/+/+"),
+                    sessions,
+                    status_topic: None,
+                    bursts_per_second: 0,
+                    stay_ms_max,
+                    retires_at_ms: None,
+                }));
+            }
+        }
+    }
+
     fn check_ready(&self) -> Verdict {
-        self.context.world.nodes.values().try_for_each(|node| {
+        if let Some(membership) = &self.membership {
+            membership.check_complete(self.context.judge.cluster())?;
+        }
+        self.context.world.nodes.values().filter(|node| !node.is_destroyed).try_for_each(|node| {
             is_ready(node)?;
             let has_inboxes = node.replication().is_some_and(|replication| replication.groups().inboxes_bootstrapped());
             if has_inboxes { Ok(()) } else { Err(("majority_serves", format!("node {} has no inbox groups", node.id))) }
@@ -210,6 +299,9 @@ impl Fleet {
             }
             self.actors.iter_mut().try_for_each(|actor| actor.step(&mut self.context))?;
             self.context.tick()?;
+            if let Some(membership) = &mut self.membership {
+                membership.step(&mut self.context.world, &mut self.context.judge);
+            }
         }
         Ok(())
     }

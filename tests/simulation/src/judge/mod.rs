@@ -42,6 +42,11 @@ impl Judge {
         Figures { wills: self.wills.fired(), ..self.facts.figures }
     }
 
+    /// Returns the committed state of the cluster group.
+    pub(crate) fn cluster(&self) -> &ClusterState {
+        &self.facts.cluster
+    }
+
     pub(crate) fn note(&mut self, world: &World, line: &str) {
         self.trace.push(format!("{:>6} {line}", world.elapsed()));
     }

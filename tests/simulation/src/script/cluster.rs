@@ -12,12 +12,17 @@ use crate::{
         network::Cut,
         node::{Boot, Node, identity},
         rules::{Action, Calls, Rule},
+        spools::SpoolStore,
     },
 };
 use parking_lot::Mutex;
-use rollcall_cluster::{BootstrapMember, ClusterChange, ClusterOutcome};
+use rollcall_cluster::{
+    Actor, BootstrapMember, ClusterChange, ClusterOutcome, Condition, ManagedChange, ManagedRequest, ResourceKey,
+    ResourcePut,
+};
 use rollcall_forwarding::Forwarder;
 use rollcall_raft::payload::INBOX_FORMAT_VERSION;
+use rollcall_resources::DynResourceKind;
 use rollcall_serving::Member;
 use rollcall_types::{GroupId, InboxGroup, NodeId, QoS};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -42,13 +47,30 @@ impl Cluster {
     /// Returns when all nodes are ready.
     #[must_use]
     pub fn start(setup: Setup) -> Cluster {
-        let Setup { seed, nodes, holders, partitions, replicas, lease_ms, groups, broker, old_format_node } = setup;
+        let Setup {
+            seed,
+            nodes,
+            holders,
+            partitions,
+            replicas,
+            lease_ms,
+            groups,
+            broker,
+            old_format_node,
+            integration,
+        } = setup;
         let (snapshot_every, has_inboxes) = (
             groups.entries_per_snapshot,
             groups.format_version_max >= INBOX_FORMAT_VERSION && old_format_node.is_none(),
         );
         let setting = Setting { seed, nodes, partitions, holders, replicas, snapshot_every, lease_ms, groups };
+        let spools = Mutex::new(BTreeMap::new());
         let program = move |mut boot: Boot| {
+            if integration {
+                boot.stores
+                    .spools
+                    .get_or_init(|| spools.lock().entry(boot.me).or_insert_with(SpoolStore::create).clone());
+            }
             if old_format_node == Some(boot.me.0) && boot.number == 1 {
                 boot.common.config.format_version_max = WITHOUT_INBOXES;
             }
@@ -237,10 +259,27 @@ impl Cluster {
             member.replication.cluster().propose_change(&change, Duration::from_millis(STEP_TIMEOUT_MS)).await
         });
         assert!(matches!(outcome, Ok(ClusterOutcome::MemberAdded { node }) if node == id), "{outcome:?}");
-        let joining = self.node(1).new_peer(id);
-        self.world.nodes.insert(id, joining);
-        self.world.start(node);
+        self.world.add_node(id);
         self.until("the new node is ready", |cluster| cluster.is_ready(node));
+    }
+
+    /// Stores a resource, such as a sink or a rule, through node 1.
+    #[track_caller]
+    pub fn put_resource(&mut self, kind: &str, name: &str, body: &serde_json::Value) {
+        let kind = DynResourceKind::find(kind).unwrap();
+        let (key, content) = (ResourceKey::new(kind.path, name), kind.validate(body).unwrap());
+        let groups = self.member(1).replication.groups().clone();
+        self.until("the resource's format is in use", |_| groups.can_write_format(content.format_version()));
+        let change = ClusterChange::Manage(Box::new(ManagedRequest {
+            by: Actor { name: "script".to_owned(), source: String::new(), node: String::new() },
+            request: self.now(),
+            only_if: Condition::Always,
+            change: ManagedChange::PutResource(Box::new(ResourcePut { key, content, count_max: kind.count_max })),
+        }));
+        let outcome = self.call(1, |member| async move {
+            member.replication.cluster().propose_change(&change, Duration::from_millis(STEP_TIMEOUT_MS)).await
+        });
+        assert!(!matches!(outcome, Err(_) | Ok(ClusterOutcome::Refused(_))), "{outcome:?}");
     }
 
     pub fn isolate(&self, node: u64) {

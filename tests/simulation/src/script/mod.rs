@@ -29,6 +29,8 @@ pub struct Setup {
     pub broker: BrokerConfig,
     /// This node keeps the cluster at a format without inbox groups until it is restarted.
     pub old_format_node: Option<u64>,
+    /// The nodes also run data rules and sinks. Only a republish sink works, because there are no sockets.
+    pub integration: bool,
 }
 
 impl Default for Setup {
@@ -44,6 +46,7 @@ impl Default for Setup {
             groups,
             broker,
             old_format_node: None,
+            integration: false,
         }
     }
 }

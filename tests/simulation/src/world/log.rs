@@ -7,6 +7,7 @@
 use crate::world::{
     disk::{Change, Disk, Image},
     journal::{Event, Journal},
+    spools::SpoolStore,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use openraft::{
 use parking_lot::Mutex;
 use rollcall_contracts::mutants::Mutant;
 use rollcall_raft::{Archive, DiskStatus, SavedTerm, Snapshots, Stores};
-use rollcall_storage::{Entry, EntryOrExcerpt, EntryPayload, LogId, SnapshotMeta, TypeConfig, Vote};
+use rollcall_storage::{Entry, EntryOrExcerpt, EntryPayload, LogId, SnapshotMeta, SpoolFiles, TypeConfig, Vote};
 use rollcall_types::GroupId;
 use std::{
     collections::BTreeMap,
@@ -25,7 +26,7 @@ use std::{
     io,
     ops::RangeBounds,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -41,6 +42,8 @@ pub(crate) struct MemoryStores {
     /// The number of the sync in progress; 0 if there is none.
     sync: Arc<AtomicU64>,
     groups: Mutex<BTreeMap<GroupId, MemoryLog>>,
+    /// Set before the groups start, on a node that runs sinks.
+    pub(crate) spools: OnceLock<Arc<SpoolStore>>,
 }
 
 impl MemoryStores {
@@ -50,7 +53,16 @@ impl MemoryStores {
         let failed = Arc::new(AtomicBool::new(false));
         let sync = Arc::new(AtomicU64::new(0));
         let write = write_all(disk.clone(), writes, Arc::clone(&failed), Arc::clone(&sync));
-        (MemoryStores { disk, writer: Writer { queue, failed, journal }, sync, groups: Mutex::default() }, write)
+        (
+            MemoryStores {
+                disk,
+                writer: Writer { queue, failed, journal },
+                sync,
+                groups: Mutex::default(),
+                spools: OnceLock::new(),
+            },
+            write,
+        )
     }
 
     /// Whether the disk failed under this process.
@@ -72,6 +84,10 @@ impl Stores for MemoryStores {
 
     fn stored_groups(&self) -> Vec<GroupId> {
         self.disk.groups()
+    }
+
+    fn spool_files(&self, group: GroupId) -> Option<Arc<SpoolFiles>> {
+        Some(self.spools.get()?.files(group))
     }
 
     fn disk(&self) -> DiskStatus {

@@ -13,6 +13,7 @@ mod log_test;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod rules;
+pub(crate) mod spools;
 mod watch;
 
 use crate::{
@@ -230,6 +231,18 @@ impl World {
     pub fn start(&mut self, node: u64) {
         self.watch.started(NodeId(node));
         self.node(node).start();
+    }
+
+    /// Starts a further node, with an empty disk.
+    pub(crate) fn add_node(&mut self, id: NodeId) {
+        let node = self.node(1).new_peer(id);
+        self.nodes.insert(id, node);
+        self.start(id.0);
+    }
+
+    /// Returns the highest node id.
+    pub(crate) fn last_node(&self) -> u64 {
+        self.nodes.len() as u64
     }
 
     /// A node loses its power.

@@ -70,6 +70,7 @@ pub(crate) struct Node {
     /// Since when the process stands still, while it does.
     stopped: Option<u64>,
     boots: u64,
+    pub(crate) is_destroyed: bool,
     /// How fast its clock runs, in millionths.
     pub(crate) rate_ppm: u64,
     clock_ns: u64,
@@ -113,7 +114,17 @@ pub(crate) struct Seat {
 impl Node {
     pub(crate) fn new(id: NodeId, common: Common) -> Self {
         let disk = Disk::new(Chance::new(common.seed, &[1, id.0]));
-        Node { id, disk, common, process: None, stopped: None, boots: 0, rate_ppm: PPM, clock_ns: 0 }
+        Node {
+            id,
+            disk,
+            common,
+            process: None,
+            stopped: None,
+            boots: 0,
+            is_destroyed: false,
+            rate_ppm: PPM,
+            clock_ns: 0,
+        }
     }
 
     /// Returns a node with an empty disk, and with this node's program and time.
@@ -124,6 +135,9 @@ impl Node {
     /// Starts a process on what the disk holds.
     pub(crate) fn start(&mut self) {
         assert!(self.process.is_none(), "node {} runs already", self.id);
+        if self.is_destroyed {
+            return;
+        }
         self.boots += 1;
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let seat = Arc::new(Seat::default());
@@ -157,6 +171,12 @@ impl Node {
         self.stopped = None;
         let process = self.process.take();
         self.at_its_time(|| drop(process));
+    }
+
+    /// Crashes the node permanently: later starts have no effect.
+    pub(crate) fn destroy(&mut self) {
+        self.crash();
+        self.is_destroyed = true;
     }
 
     /// Its next process is willing to write every format.
@@ -260,7 +280,7 @@ pub(crate) struct Boot {
     pub(crate) number: u64,
     pub(crate) common: Common,
     pub(crate) seat: Arc<Seat>,
-    stores: Arc<MemoryStores>,
+    pub(crate) stores: Arc<MemoryStores>,
     pub(crate) links: Arc<Links>,
 }
 

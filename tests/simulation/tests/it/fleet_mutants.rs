@@ -1,7 +1,7 @@
 //! The checks of a fleet run can fail: random traffic and faults catch mutants that lose, repeat or reorder messages.
 
 use rollcall_contracts::mutants::Mutant;
-use rollcall_test_simulation::{Fault, Plan, Weather, run_fleet};
+use rollcall_test_simulation::{Fault, Features, Plan, Weather, run_fleet};
 
 /// A mutant must be caught within this many seeds.
 const SEEDS_MAX: u64 = 40;
@@ -10,7 +10,15 @@ const WILL_ORDER: &str = "will_precedes_next_connection";
 
 fn with_cuts(seed: u64) -> Plan {
     let (faults, weather) = (vec![Fault::CutNode], Weather::FAIR);
-    Plan { nodes: 5, partitions: 1, lease_ms: 1000, faults, weather, ..Plan::for_fleet(seed) }
+    Plan {
+        nodes: 5,
+        partitions: 1,
+        lease_ms: 1000,
+        faults,
+        weather,
+        features: Features::default(),
+        ..Plan::for_fleet(seed)
+    }
 }
 
 fn assert_caught(mutant: Mutant, invariant: &str) {
@@ -67,4 +75,18 @@ fn a_message_that_overtakes_an_earlier_one_is_caught() {
 #[test]
 fn a_repeated_will_is_caught() {
     assert_caught(Mutant::WillFiredByLeaderToo, "message_arrives_once");
+}
+
+#[test]
+fn a_loss_between_mqtt_3_clients_is_caught() {
+    let features = Features { mqtt_3_percent: 100, ..Features::default() };
+    assert_caught_in(|seed| Plan { features, ..with_cuts(seed) }, Mutant::OfflineInboxSkipped, ARRIVES);
+}
+
+#[test]
+fn a_new_member_that_lacks_routes_is_caught() {
+    // No node restarts or loses its lease, so only a new member depends on a snapshot of the routes.
+    let features = Features { membership_changes: true, ..Features::default() };
+    let plan = |seed| Plan { features, faults: vec![Fault::Election], lease_ms: 5000, ..with_cuts(seed) };
+    assert_caught_in(plan, Mutant::SnapshotWithoutPatterns, ARRIVES);
 }

@@ -7,6 +7,7 @@ mod fleet_mutants;
 mod messages;
 mod raft;
 mod reconciliation;
+mod republish;
 mod seeds;
 mod sinks;
 mod sources;

@@ -58,6 +58,15 @@ fn a_fleet_seed_passes_and_can_be_replayed() {
 }
 
 #[test]
+fn a_fleet_seed_with_all_features_passes() {
+    let (trace, summary) = simulate(15, true);
+    assert!(summary.failures.is_empty(), "{trace}");
+    for line in ["receives retained", "clean-member0 receives", "persistent-member0 receives", "V311", "membership:"] {
+        assert!(trace.contains(line), "the trace lacks {line:?}:\n{trace}");
+    }
+}
+
+#[test]
 fn no_query_waits_for_an_election_while_five_nodes_are_restarted_in_turn() {
     for seed in 0..2 {
         let weather = Weather { delay_max_us: 20_000, ..Weather::FAIR };
