@@ -29,8 +29,7 @@ pub(super) struct BatchSize {
 }
 
 impl BatchSize {
-    pub(super) fn new() -> Self {
-        let now = Instant::now();
+    pub(super) fn new(now: Instant) -> Self {
         BatchSize {
             bytes: INITIAL_BYTES,
             latency: Duration::MAX,
@@ -112,7 +111,7 @@ mod tests {
 
     #[test]
     fn stragglers_get_larger_batches_only_on_a_free_link() {
-        let (mut size, now) = (BatchSize::new(), Instant::now());
+        let (mut size, now) = (BatchSize::new(Instant::now()), Instant::now());
         size.measure(100_000, Duration::from_secs(1));
         assert_eq!(size.bytes_with_stragglers(now), INITIAL_BYTES);
         size.after_overtaking(now);
@@ -126,7 +125,7 @@ mod tests {
 
     #[test]
     fn the_size_follows_the_bandwidth_and_not_the_latency() {
-        let mut size = BatchSize::new();
+        let mut size = BatchSize::new(Instant::now());
         assert_eq!(converge(&mut size, 0, 100_000), BYTES_MAX);
         assert!((70_000..90_000).contains(&converge(&mut size, 0, 80)));
         assert_eq!(converge(&mut size, 3_000, 100_000), BYTES_MAX);

@@ -1,6 +1,6 @@
 //! Stores which keys a large retry spool has, so that a new leader sends the other keys while it scans that spool.
 
-use super::{log::SinkLog, render::Renderer, window::Window};
+use super::{log::SinkLog, progress::Progress, render::Renderer};
 use rollcall_inbox::{Advance, Deferred, Spool, SpoolChange, SpoolId};
 use rollcall_resources::integration::CompiledSink;
 use rollcall_types::EncodedRecord;
@@ -54,14 +54,14 @@ impl KeyCheckpoints {
         KeyCheckpoints { id, key_templates, end: 0, keys: 0, refresh_at: Instant::now() }
     }
 
-    /// Covers all that [`Window::key_of`] depends on.
+    /// Covers all that [`Renderer::key_of`] depends on.
     fn fingerprint(&self, retries: &Spool) -> u64 {
         xxh3_64_with_seed(self.key_templates.as_bytes(), retries.number)
     }
 
-    /// Replaces the checkpoint if that is due. The window must know all records of the retry spool.
-    pub(super) async fn update(&mut self, log: &mut impl SinkLog, retries: &Spool, window: &Window) {
-        let Some(checkpoint) = self.due(retries, window) else { return };
+    /// Replaces the checkpoint if that is due. `progress` must know all records of the retry spool.
+    pub(super) async fn update(&mut self, log: &mut impl SinkLog, retries: &Spool, progress: &Progress) {
+        let Some(checkpoint) = self.due(retries, progress) else { return };
         let old = log.spool_of(&self.id);
         let records = vec![Arc::new(checkpoint.encode())];
         log.change(SpoolChange::Append { spool: self.id.clone(), records, dropped: 0 }).await;
@@ -74,8 +74,8 @@ impl KeyCheckpoints {
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
     }
 
-    fn due(&self, retries: &Spool, window: &Window) -> Option<Checkpoint> {
-        let (keys, end) = (window.deferred_keys()?, retries.tail.offset);
+    fn due(&self, retries: &Spool, progress: &Progress) -> Option<Checkpoint> {
+        let (keys, end) = (progress.deferred_keys()?, retries.tail.offset);
         let has_recovered_keys = keys.len() < self.keys && Instant::now() >= self.refresh_at;
         let is_outdated = end >= self.end + INTERVAL_BYTES || has_recovered_keys;
         (is_outdated && retries.pending_bytes() >= INTERVAL_BYTES && keys.len() <= KEYS_MAX).then(|| Checkpoint {
@@ -91,7 +91,6 @@ impl KeyCheckpoints {
         &self,
         log: &mut impl SinkLog,
         retries: &Spool,
-        window: &Window,
         renderer: &Renderer,
     ) -> Option<HashSet<u64>> {
         let own = log.spool_of(&self.id);
@@ -106,7 +105,7 @@ impl KeyCheckpoints {
             (!page.is_empty()).then_some(())?;
             for stored in page {
                 let Deferred { sequence, record } = Deferred::decode(&stored)?;
-                keys.insert(window.key_of(&renderer.render(sequence, &record)));
+                keys.insert(renderer.key_of(sequence, &record));
                 offset += stored.spool_bytes();
             }
         }

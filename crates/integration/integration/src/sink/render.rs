@@ -1,5 +1,6 @@
 //! Applies a sink's templates to stored records.
 
+use super::key_hash::{NO_KEY, key_of};
 use crate::{clock::RecordAges, retain_only};
 use rollcall_contracts::{EventKind, is_event_topic};
 use rollcall_inbox::Spool;
@@ -26,6 +27,10 @@ impl Renderer {
         let (cluster_id, group) = origin;
         let stream = format!("{}-{}-{}", group.0, spool.number, spool.created_ms).into();
         Renderer { settings, stream, via: format!("{cluster_id}/{name}").into(), ages }
+    }
+
+    pub(super) fn key_of(&self, sequence: u64, encoded: &EncodedRecord) -> u64 {
+        self.render(sequence, encoded).as_ref().map_or(NO_KEY, key_of)
     }
 
     pub(crate) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {

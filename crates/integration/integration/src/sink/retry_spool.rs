@@ -7,8 +7,9 @@
 
 use super::{
     log::SinkLog,
+    machine::{Event, Machine, Page},
+    progress::{DeferredRecord, Removal},
     render::Renderer,
-    window::{BatchLimit, MOVED_BYTES_MAX, Removal, Window},
 };
 use crate::compaction_mark;
 use rollcall_inbox::{Deferred, Spool, SpoolPosition};
@@ -22,6 +23,7 @@ use std::{
 use tokio::time::Instant;
 
 const READ_BYTES: usize = 1 << 20;
+const COMPACTION_STEP_BYTES: usize = 256 << 10;
 /// How long a scan runs between two batches.
 const SCAN_STEP_TIME: Duration = Duration::from_millis(20);
 const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
@@ -45,7 +47,7 @@ impl Compaction {
 pub(super) struct RetrySpool {
     /// The state after this loop's last change.
     pub(super) spool: Spool,
-    /// The end of the records that the window knows, and the sequence number of the last one.
+    /// The end of the records that the machine knows, and the sequence number of the last one.
     scanned: SpoolPosition,
     last_sequence: u64,
     /// No stored record has a lower sequence number.
@@ -54,6 +56,8 @@ pub(super) struct RetrySpool {
     index: BTreeMap<u64, u64>,
     /// At least the number of settled records that no running compaction removes.
     settled: u64,
+    /// The machine's count of settled deferred records after the last step of cleaning.
+    seen_settled: u64,
     is_trim_due: bool,
     compaction: Option<Compaction>,
     compact_at: Instant,
@@ -70,6 +74,7 @@ impl RetrySpool {
             removed_before: 0,
             index: BTreeMap::new(),
             settled: 0,
+            seen_settled: 0,
             is_trim_due: false,
             compaction: None,
             is_closing: false,
@@ -106,11 +111,11 @@ impl RetrySpool {
         }
     }
 
-    /// Tells the window about the next records that an earlier leader has deferred.
+    /// Tells the machine about the next records that an earlier leader has deferred.
     pub(super) async fn scan(
         &mut self,
         log: &mut impl SinkLog,
-        window: &mut Window,
+        machine: &mut Machine,
         renderer: &Renderer,
     ) -> io::Result<()> {
         let until = Instant::now() + SCAN_STEP_TIME;
@@ -125,15 +130,13 @@ impl RetrySpool {
                     self.index.clear();
                     self.compaction = Some(Compaction::until(self.scanned));
                 }
-                let rendered = renderer.render(sequence, &record);
-                let topic = rendered.as_ref().ok().and_then(|one| window.retained_topic(one));
-                window.note_deferred_topic(topic);
-                window.inherit(window.key_of(&rendered), sequence);
+                let record = renderer.render(sequence, &record).ok();
+                machine.handle(Event::Inherited { sequence, record: record.as_ref() }, Instant::now());
                 self.add_to_index(sequence, &stored);
             }
         }
         if self.is_scanned() {
-            window.finish_scan();
+            machine.handle(Event::ScanFinished, Instant::now());
         }
         Ok(())
     }
@@ -145,59 +148,54 @@ impl RetrySpool {
         (self.scanned, self.last_sequence) = (self.scanned.after(stored), sequence);
     }
 
-    /// Loads up to one batch for the keys that are no longer blocked. Returns false if there are none.
-    pub(super) async fn load(
+    /// Reads the next records from a sequence number on. The last page ends at `head`, that of the sink's spool.
+    /// Returns `None` if records were removed meanwhile.
+    pub(super) async fn read(
         &self,
         log: &mut impl SinkLog,
-        window: &mut Window,
-        renderer: &Renderer,
-        limit: BatchLimit,
-        unix_ms: u64,
-    ) -> io::Result<bool> {
-        let Some(from) = window.next_to_load() else { return Ok(false) };
+        from: u64,
+        head: SpoolPosition,
+    ) -> io::Result<Option<Page>> {
         let indexed = self.index.range(..=from).next_back().map_or(0, |(_, offset)| *offset);
-        let (mut offset, mut next, mut bytes) = (indexed.max(self.spool.head.offset), from, 0);
-        while next == from && offset < self.spool.tail.offset {
+        let (mut offset, mut records) = (indexed.max(self.spool.head.offset), Vec::new());
+        while records.is_empty() && offset < self.spool.tail.offset {
             let page = log.read(&self.spool, offset, READ_BYTES).await?;
             if page.is_empty() {
-                return Ok(true);
+                return Ok(None);
             }
             for stored in page {
                 let Deferred { sequence, record } = decode(&stored)?;
                 offset += stored.spool_bytes();
                 if sequence >= from {
-                    let rendered = renderer.render(sequence, &record);
-                    bytes += window.load(sequence, record, rendered, unix_ms);
-                    next = sequence + 1;
-                }
-                if bytes >= limit.bytes {
-                    break;
+                    records.push((SpoolPosition { sequence, offset: 0 }, record));
                 }
             }
         }
-        window.loaded_before(if offset < self.spool.tail.offset { next } else { u64::MAX });
-        Ok(true)
+        let last = records.last().filter(|_| offset < self.spool.tail.offset);
+        let end = last.map_or(head, |(start, record)| start.after(record));
+        Ok(Some(Page { from, records, end }))
     }
 
-    /// Returns the next step of a trim or compaction. The window forgets the removed records at once, so it must be
+    /// Returns the next step of a trim or compaction. The machine forgets the removed records at once, so it must be
     /// rebuilt if the step is not applied.
     pub(super) async fn clean(
         &mut self,
         log: &mut impl SinkLog,
-        window: &mut Window,
+        machine: &mut Machine,
         renderer: &Renderer,
     ) -> io::Result<Option<Removal>> {
-        let settled = window.take_settled_deferred();
+        let settled = machine.progress.settled_deferred - self.seen_settled;
+        self.seen_settled += settled;
         self.settled += settled;
         self.is_trim_due |= settled > 0;
         if !self.is_trim_due && !self.is_compacting() {
-            if !self.is_compaction_due(window) {
+            if !self.is_compaction_due(machine) {
                 return Ok(None);
             }
             self.index.clear();
             (self.settled, self.compaction) = (0, Some(Compaction::until(self.spool.tail)));
         }
-        let bytes_max = if self.is_compacting() { MOVED_BYTES_MAX } else { READ_BYTES };
+        let bytes_max = if self.is_compacting() { COMPACTION_STEP_BYTES } else { READ_BYTES };
         let page = log.read(&self.spool, self.spool.head.offset, bytes_max).await?;
         let decoded = page.iter().map(decode).collect::<io::Result<Vec<_>>>()?;
         if let Some(first) = decoded.first().filter(|_| !self.is_compacting()) {
@@ -205,10 +203,10 @@ impl RetrySpool {
         }
         let mut removal = Removal::up_to(self.spool.head);
         for (stored, Deferred { sequence, record }) in page.into_iter().zip(decoded) {
-            let (key, end) = (window.key_of(&renderer.render(sequence, &record)), removal.to.after(&stored));
+            let (key, end) = (renderer.key_of(sequence, &record), removal.to.after(&stored));
             let is_kept = self.compaction.as_ref().is_some_and(|compaction| compaction.kept.contains(&key));
-            if window.is_discarded(sequence) || !(is_kept || window.is_pending(key, sequence)) {
-                if !window.remove_deferred(key, sequence, &mut removal) {
+            if machine.progress.is_settled(sequence) || !(is_kept || machine.keys.owner(key, sequence).is_some()) {
+                if !machine.progress.remove_deferred(key, sequence, &mut removal) {
                     break;
                 }
                 self.settled = self.settled.saturating_sub(u64::from(!self.is_compacting()));
@@ -217,7 +215,7 @@ impl RetrySpool {
                     break;
                 }
                 compaction.kept.insert(key);
-                removal.deferred.push((sequence, Arc::new(stored)));
+                removal.deferred.push(DeferredRecord { sequence, key, encoded: Arc::new(stored) });
             } else {
                 self.is_trim_due = false;
                 break;
@@ -227,21 +225,22 @@ impl RetrySpool {
                 break;
             }
         }
+        self.seen_settled = machine.progress.settled_deferred;
         Ok((removal.to != self.spool.head).then_some(removal))
     }
 
     /// Keys that catch up go first, because a trim may then be enough.
-    fn is_compaction_due(&self, window: &mut Window) -> bool {
-        let (has_barrier, may_start) = (window.has_barrier(), Instant::now() >= self.compact_at);
-        (window.is_at_barrier() && window.is_half_full())
-            || (self.is_closing && self.settled > 0)
-            || ((has_barrier || self.settled > 0) && may_start && !window.is_catching_up())
+    fn is_compaction_due(&self, machine: &Machine) -> bool {
+        (self.settled > 0 || machine.progress.barrier().is_some())
+            && (self.is_closing
+                || machine.needs_compaction()
+                || (Instant::now() >= self.compact_at && !machine.is_catching_up()))
     }
 
     /// Notes a change by this loop. Returns false if the resulting state is not the expected one.
-    pub(super) fn changed(&mut self, head: SpoolPosition, added: &[(u64, Arc<EncodedRecord>)], after: Spool) -> bool {
-        for (sequence, stored) in added {
-            self.add_to_index(*sequence, stored);
+    pub(super) fn changed(&mut self, head: SpoolPosition, added: &[DeferredRecord], after: Spool) -> bool {
+        for record in added {
+            self.add_to_index(record.sequence, &record.encoded);
         }
         self.index.retain(|_, offset| *offset >= head.offset);
         if let Some(compaction) = self.compaction.take_if(|compaction| compaction.end == head) {

@@ -48,7 +48,7 @@ pub(super) struct Sent {
 }
 
 impl Sent {
-    fn new(kind: SendKind, batch: Vec<SinkRecord>, outcome: BatchOutcome, began: Instant) -> Self {
+    pub(super) fn new(kind: SendKind, batch: Vec<SinkRecord>, outcome: BatchOutcome, began: Instant) -> Self {
         Sent { kind, batch, outcome, elapsed: began.elapsed(), stragglers: Vec::new() }
     }
 }
@@ -62,16 +62,11 @@ struct Finished {
 pub(super) struct Sender {
     connectors: Connectors,
     background: JoinSet<Finished>,
-    is_retrying: bool,
 }
 
 impl Sender {
     pub(super) fn new(connectors: Connectors) -> Self {
-        Sender { connectors, background: JoinSet::new(), is_retrying: false }
-    }
-
-    pub(super) fn is_retrying(&self) -> bool {
-        self.is_retrying
+        Sender { connectors, background: JoinSet::new() }
     }
 
     pub(super) async fn check(&mut self) -> Result<(), ConnectorError> {
@@ -90,7 +85,6 @@ impl Sender {
     pub(super) async fn send(&mut self, batch: Vec<SinkRecord>, is_retry: bool) -> Option<Sent> {
         let began = Instant::now();
         if let Some(mut sink) = self.connectors.retries.take_if(|_| is_retry) {
-            self.is_retrying = true;
             self.background.spawn(async move {
                 let outcome = sink.send(&batch).await;
                 Finished { sent: Sent::new(SendKind::ConcurrentRetry, batch, outcome, began), retries: Some(sink) }
@@ -127,7 +121,7 @@ impl Sender {
         match result.map_err(JoinError::try_into_panic) {
             Ok(Finished { sent, retries }) => {
                 if retries.is_some() {
-                    (self.connectors.retries, self.is_retrying) = (retries, false);
+                    self.connectors.retries = retries;
                 }
                 Some(sent)
             }

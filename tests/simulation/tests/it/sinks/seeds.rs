@@ -75,3 +75,43 @@ async fn a_cursor_that_advances_before_the_acknowledgement_is_found() {
     SIMULATED.set(None);
     assert!(error.as_ref().is_some_and(|error| error.starts_with("lost")), "{error:?}");
 }
+
+/// Each key works, fails or is congested for a while, with backlogs of several times the cache.
+async fn run_beyond_the_cache(seed: u64) -> Result<(), String> {
+    let (mut chance, mut group) = (Chance::new(seed, &[]), Group::start(Target::default(), seed));
+    let (keys, has_failovers) = (chance.one_of(&[2, 7, 150]), chance.percent(50));
+    for _ in 0..12 {
+        let outcomes: Vec<_> = (0..keys)
+            .map(|key| match chance.below(4) {
+                0 => RecordOutcome::Delivered,
+                1 if seed % 2 == 1 => RecordOutcome::Congested((key % 3).to_string()),
+                _ => RecordOutcome::Unavailable("503".into()),
+            })
+            .collect();
+        group.target.respond_with(move |record| match &outcomes[record.key.parse::<usize>().unwrap()] {
+            RecordOutcome::Delivered if is_invalid(record.sequence) => RecordOutcome::Rejected("400".into()),
+            outcome => outcome.clone(),
+        });
+        group.target.script.lock().failure_time = chance.percent(50).then_some(Duration::from_millis(5));
+        for _ in 0..chance.below(120) {
+            group.publish(chance.below(keys), chance.one_of(&[10, 5_000, 200_000]));
+        }
+        sleep(Duration::from_millis(chance.one_of(&[15, 200, 1_500, 35_000]))).await;
+        if has_failovers && chance.percent(30) {
+            group.change_leader();
+        }
+    }
+    group.target.recover();
+    group.drain(120).await?;
+    match group.check()? {
+        duplicates @ 1.. if !has_failovers => Err(format!("{duplicates} duplicates")),
+        _ => Ok(()),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_seed_loses_or_reorders_a_record_that_has_left_the_cache() {
+    for seed in 0..8 {
+        assert_eq!(run_beyond_the_cache(seed).await, Ok(()), "seed {seed}");
+    }
+}

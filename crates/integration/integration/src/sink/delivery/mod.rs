@@ -1,33 +1,26 @@
-//! The sink loop: reads, sends, retries and commits.
-//!
-//! A key is in one batch at a time, which keeps the order. The spool's head advances only over records that are settled
-//! or move to the retry spool, so the next leader loses none.
+//! The sink loop: connects the state machine to the log, the connectors and the clock.
 
 mod attempt;
 mod commit;
-mod pacing;
 
 use super::{
-    batch_size::BatchSize,
     key_checkpoint::KeyCheckpoints,
     log::SinkLog,
-    rate_limit::RateLimit,
+    machine::{Event, Machine, TICK},
+    pacing::Pacing,
     render::Renderer,
     retained_journal::RetainedJournal,
     retry_spool::RetrySpool,
-    sender::{Connectors, Sender},
+    sender::{Connectors, Sender, Sent},
     stop::StopSignal,
-    window::Window,
 };
-use crate::{backoff::Backoff, clock::Clock};
+use crate::clock::Clock;
 use rollcall_connectors::http::RESPONSE_LABEL;
 use rollcall_inbox::{Health, Spool};
-use rollcall_resources::integration::{CompiledSink, ConnectorError, SinkTarget};
+use rollcall_resources::integration::{CompiledSink, ConnectorError};
 use std::{collections::BTreeSet, io, mem, sync::Arc, time::Duration};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-/// While keys wait, their new records are deferred and their timers are checked this often.
-const DEFER_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an error is stored if only its quoted response differs, as it does with a request id.
 const RESPONSE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -40,21 +33,12 @@ fn read_error(error: io::Error) -> ConnectorError {
     ConnectorError::new(format!("cannot read the spool: {error}"))
 }
 
-/// When the next attempt may start.
-struct Schedule {
-    backoff: Backoff,
-    due: Instant,
-}
-
-impl Schedule {
-    fn reset(&mut self) {
-        self.backoff.reset();
-        self.due = Instant::now();
-    }
-
-    fn postpone(&mut self, at_least: Option<Duration>) {
-        self.due = Instant::now() + self.backoff.next(at_least);
-    }
+/// The machine is stale until the stored state is loaded.
+fn new_machine(settings: &Arc<CompiledSink>, spool: &Spool, clock: &Clock) -> Machine {
+    let now = Instant::now();
+    let mut machine = Machine::new(settings.clone(), spool.head, Pacing::new(|| clock.backoff(), now), now);
+    machine.is_stale = true;
+    machine
 }
 
 struct Delivery<L> {
@@ -64,48 +48,16 @@ struct Delivery<L> {
     clock: Clock,
     name: Arc<str>,
     settings: Arc<CompiledSink>,
-    /// The number of the spool that the window describes. `None` if the window must be rebuilt.
-    number: Option<u64>,
-    window: Window,
-    /// Set for a republish sink with more than one topic.
-    passes_busy_keys: bool,
+    machine: Machine,
+    /// The sink's spool, as last observed.
+    spool: Spool,
     retry_spool: RetrySpool,
     checkpoints: KeyCheckpoints,
+    /// Without a checkpoint, all keys wait for the scan of the retry spool.
+    has_checkpoint: bool,
     journal: RetainedJournal,
-    /// Batches with deferred records alternate with others, so that a key that catches up starves none.
-    was_catch_up: bool,
-    /// So do the batches for congested receivers.
-    was_lane_batch: bool,
-    /// Proposals that defer records alternate with batches too.
-    has_deferred: bool,
-    /// Set from the start of a compaction or scan until the records that it has kept in memory are deferred.
-    has_extra_capacity: bool,
-    /// The number of keys that were retried in this round.
-    retried_keys: usize,
-    working_until: Instant,
-    /// The end of a delay that the target has asked for. A concurrent success does not shorten it.
-    paused_until: Instant,
-    defer_at: Instant,
-    size: BatchSize,
-    rate_limit: RateLimit,
-    /// For any use of the target.
-    attempts: Schedule,
-    /// For the blocked keys.
-    retries: Schedule,
-    /// Retries alternate with other batches, so that neither starves.
-    was_retry: bool,
-    has_delivered_since_retry: bool,
-    /// Allows one read although the read-ahead is full. Only another record can show that the target works.
-    may_probe: bool,
-    /// The last failed batch named unavailable records, so the error may be due to their keys only.
-    suspects_keys: bool,
-    /// The error of the last attempt.
-    error: Option<String>,
-    is_report_due: bool,
     report_response_at: Instant,
-    commit_at: Instant,
     count_at: Instant,
-    check_at: Instant,
     log_at: Instant,
 }
 
@@ -130,110 +82,109 @@ pub(crate) async fn deliver_until(
 ) {
     let now = Instant::now();
     let mut delivery = Delivery {
-        attempts: Schedule { backoff: clock.backoff(), due: now },
-        retries: Schedule { backoff: clock.backoff(), due: now },
+        machine: new_machine(&settings, &Spool::default(), &clock),
         checkpoints: KeyCheckpoints::new(&name, &settings),
         journal: RetainedJournal::new(&name, 0),
-        passes_busy_keys: settings.published_filter().is_some_and(|filter| filter.contains(['+', '#'])),
         log,
         sender: Sender::new(connectors),
         stop,
         clock,
         name,
         settings,
-        number: None,
-        window: Window::default(),
+        spool: Spool::default(),
         retry_spool: RetrySpool::new(Spool::default()),
-        was_catch_up: false,
-        was_lane_batch: false,
-        has_deferred: false,
-        has_extra_capacity: false,
-        retried_keys: 0,
-        working_until: now,
-        paused_until: now,
-        defer_at: now,
-        size: BatchSize::new(),
-        rate_limit: RateLimit::new(),
-        was_retry: false,
-        has_delivered_since_retry: false,
-        may_probe: false,
-        suspects_keys: false,
-        error: None,
-        is_report_due: false,
+        has_checkpoint: false,
         report_response_at: now,
-        commit_at: now,
         count_at: now,
-        check_at: now,
         log_at: now,
     };
     while !delivery.stop.is_set() {
-        delivery.step().await;
+        if let Err(error) = delivery.step().await {
+            delivery.log.report(Health::Failing(read_error(error).message)).await;
+            delivery.machine.is_report_due = true;
+            sleep(TICK).await;
+        }
         // A step may finish without waiting, and other sinks share the thread.
         tokio::task::coop::consume_budget().await;
     }
-    delivery.commit_settled().await;
+    delivery.close().await;
 }
 
 impl<L: SinkLog> Delivery<L> {
-    async fn step(&mut self) {
+    /// Stores the progress and the health, and makes one attempt, so that none of them starves another.
+    async fn step(&mut self) -> io::Result<()> {
         while let Some(sent) = self.sender.try_join_next() {
             self.finish_send(sent);
         }
-        let spool = self.log.observe();
-        if self.number != Some(spool.number) || !self.retry_spool.matches(&self.log.retry_spool()) {
-            return self.rebuild(&spool).await;
+        if !self.follow_spools().await {
+            return self.rebuild().await;
         }
-        if self.window.follow(&spool) {
+        let store_at = self.store_progress().await?;
+        self.report_health().await;
+        // An operator may have skipped a record meanwhile.
+        let head = self.machine.progress.head;
+        let may_send = self.follow_spools().await && self.spool.head == head;
+        if may_send
+            && (self.has_checkpoint || self.retry_spool.is_scanned())
+            && let Some(due) = self.attempt().await
+        {
+            self.wait(store_at.map_or(due, |store_at| store_at.min(due))).await;
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, event: Event<'_>) {
+        self.machine.handle(event, Instant::now());
+    }
+
+    fn finish_send(&mut self, sent: Sent) {
+        self.handle(Event::Sent {
+            sent,
+            delivered_elsewhere: self.log.delivered_elsewhere(),
+            unix_ms: self.clock.unix_ms(),
+        });
+    }
+
+    /// Returns false if the machine must be rebuilt.
+    fn observe(&mut self) -> bool {
+        let before = mem::replace(&mut self.spool, self.log.observe());
+        self.machine.is_stale |= before.number != self.spool.number;
+        !self.machine.is_stale
+    }
+
+    /// Applies what others have done to the spools. Returns false if the machine must be rebuilt.
+    async fn follow_spools(&mut self) -> bool {
+        if !self.observe() || !self.retry_spool.matches(&self.log.retry_spool()) {
+            return false;
+        }
+        if self.spool.head != self.machine.progress.head {
             self.finish_background().await;
-            self.attempts.reset();
-            (self.is_report_due, self.paused_until) = (true, Instant::now());
-            return;
+            self.handle(Event::Skipped(self.spool.head));
         }
-        let has_maintained = match self.maintain_retry_spool(&spool).await {
-            Ok(has_maintained) => has_maintained,
-            Err(error) => {
-                self.log.report(Health::Failing(read_error(error).message)).await;
-                self.is_report_due = true;
-                return tokio::time::sleep(DEFER_INTERVAL).await;
-            }
-        };
-        let is_scanning = !self.retry_spool.is_scanned();
-        if self.number.is_none() || (is_scanning && !self.window.has_background_scan()) {
-            return;
-        }
-        self.store_delivered(&spool).await;
-        self.has_extra_capacity =
-            is_scanning || self.retry_spool.is_compacting() || (self.has_extra_capacity && self.window.is_half_full());
-        let has_deferred = mem::take(&mut self.has_deferred);
-        let removal = self.next_removal(&spool);
-        let can_advance = removal.to != spool.head;
-        let failure = self.error.as_ref().or(self.window.blocking_reason()).cloned();
-        let failure = failure.or_else(|| self.window.lanes.lasting_reason());
-        // Operators take the head for the record that has failed, so it advances before a failure is reported.
-        let is_urgent = !removal.dead.is_empty()
-            || !removal.deferred.is_empty()
-            || (failure.is_some() && self.retry_spool.is_empty());
-        if can_advance && !has_deferred && (is_urgent || Instant::now() >= self.commit_at) {
-            return self.commit(&spool, removal).await;
-        }
-        // During a scan, the failing keys are not retried, so nothing shows that they have recovered.
-        self.is_report_due &= failure.is_some() || !is_scanning;
-        let is_similar = differs_only_in_response(&spool.health, failure.as_deref());
-        if (!is_similar || Instant::now() >= self.report_response_at) && mem::take(&mut self.is_report_due) {
+        true
+    }
+
+    async fn report_health(&mut self) {
+        let now = Instant::now();
+        let failure = self.machine.failure(now).map(str::to_owned);
+        // During a scan, the failed keys are not retried, so nothing shows that they have recovered.
+        self.machine.is_report_due &= failure.is_some() || self.retry_spool.is_scanned();
+        let is_similar = differs_only_in_response(&self.spool.health, failure.as_deref());
+        if (!is_similar || now >= self.report_response_at) && mem::take(&mut self.machine.is_report_due) {
             if is_similar {
-                self.report_response_at = Instant::now() + RESPONSE_REPORT_INTERVAL;
+                self.report_response_at = now + RESPONSE_REPORT_INTERVAL;
             }
-            return self.log.report(failure.map_or(Health::Connected, Health::Failing)).await;
-        }
-        let readable = Spool { tail: self.log.read_limit().unwrap_or(spool.tail), ..spool };
-        if let Some(due) = self.attempt(&readable).await.filter(|_| !has_maintained && !has_deferred) {
-            self.wait(if can_advance { due.min(self.commit_at) } else { due }).await;
+            self.log.report(failure.map_or(Health::Connected, Health::Failing)).await;
         }
     }
 
     async fn wait(&mut self, mut until: Instant) {
-        if self.has_waiting_keys() {
-            until = until.min(Instant::now() + DEFER_INTERVAL);
+        let now = Instant::now();
+        if until <= now {
+            return;
+        }
+        if self.machine.has_waiting_keys() {
+            until = until.min(now + TICK);
         }
         let sent = tokio::select! {
             biased;
@@ -244,48 +195,35 @@ impl<L: SinkLog> Delivery<L> {
         self.finish_send(sent);
     }
 
-    /// A record in flight that the window forgets could otherwise arrive after later records of its key.
+    /// A record in flight that the machine forgets could otherwise arrive after later records of its key.
     async fn finish_background(&mut self) {
         while let Some(sent) = self.sender.join_next().await {
             self.finish_send(sent);
         }
     }
 
-    fn has_waiting_keys(&self) -> bool {
-        self.window.has_blocked() || !self.window.lanes.is_empty() || !self.retry_spool.is_empty()
-    }
-
-    fn renderer(&self, spool: &Spool) -> Renderer {
-        Renderer::new(self.log.origin(), &self.name, self.settings.clone(), spool, self.clock.ages())
+    fn renderer(&self) -> Renderer {
+        Renderer::new(self.log.origin(), &self.name, self.settings.clone(), &self.spool, self.clock.ages())
     }
 
     /// Starts again from the stored state, like a new leader.
-    async fn rebuild(&mut self, spool: &Spool) {
+    async fn rebuild(&mut self) -> io::Result<()> {
         self.finish_background().await;
-        (self.number, self.window) = (Some(spool.number), Window::new(self.settings.orders_retained()));
-        self.window.skip_delivered(self.log.swap_delivered_ahead(self.renderer(spool).stream, BTreeSet::new()));
-        if let SinkTarget::Mqtt(mqtt) = &self.settings.target {
-            self.window.prefixes = mqtt.prefixes.clone();
-        }
-        self.journal = RetainedJournal::new(&self.name, spool.number);
-        if self.settings.orders_retained() {
-            let loaded = self.journal.load(&mut self.log).await;
-            if let Err(error) = loaded {
-                (self.number, self.is_report_due) = (None, true);
-                self.log.report(Health::Failing(read_error(error).message)).await;
-                return tokio::time::sleep(DEFER_INTERVAL).await;
-            }
-        }
+        self.observe();
+        self.machine = new_machine(&self.settings, &self.spool, &self.clock);
         self.retry_spool = RetrySpool::new(self.log.retry_spool());
-        self.checkpoints = KeyCheckpoints::new(&self.name, &self.settings);
-        let renderer = self.renderer(spool);
-        let keys = self.checkpoints.read_keys(&mut self.log, &self.retry_spool.spool, &self.window, &renderer).await;
-        if let Some(keys) = keys {
-            self.window.start_background_scan(keys);
+        self.journal = RetainedJournal::new(&self.name, self.spool.number);
+        if self.settings.orders_retained() {
+            self.journal.load(&mut self.log).await?;
         }
-        self.attempts.reset();
-        self.retries.reset();
-        self.check_at = Instant::now();
+        self.checkpoints = KeyCheckpoints::new(&self.name, &self.settings);
+        let renderer = self.renderer();
+        let keys = self.checkpoints.read_keys(&mut self.log, &self.retry_spool.spool, &renderer).await;
+        self.has_checkpoint = keys.is_some();
+        self.handle(Event::Checkpoint(keys.unwrap_or_default()));
+        self.machine.delivered_earlier = self.log.swap_delivered_ahead(renderer.stream, BTreeSet::new());
+        self.machine.is_stale = false;
+        Ok(())
     }
 }
 
