@@ -30,6 +30,7 @@ struct Indexed {
 }
 
 impl Indexed {
+    #[inline(always)]
     fn of(id: u64, key: &Key) -> Self {
         let Some(first) = key.first() else { return Indexed::default() };
         let (class, failure) = (key.class(), key.failure());
@@ -82,6 +83,7 @@ impl Keys {
         result
     }
 
+    #[inline(always)]
     fn reindex(&mut self, old: Indexed, new: Indexed) {
         self.cached.replace(old.cached, new.cached);
         self.current.replace(old.current, new.current);

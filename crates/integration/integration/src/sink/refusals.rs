@@ -37,7 +37,10 @@ pub(super) struct RefusalPolicy {
 
 impl RefusalPolicy {
     pub(super) fn delivered(&mut self, key: u64) {
-        self.consecutive.remove(&key);
+        // A removal hashes the key even if the map is empty.
+        if !self.consecutive.is_empty() {
+            self.consecutive.remove(&key);
+        }
     }
 
     /// Treats another loop's new deliveries as an accepted batch, at the earliest time at which they can have happened.

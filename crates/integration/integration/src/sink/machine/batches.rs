@@ -81,8 +81,9 @@ fn select<'k>(
     while !left.is_reached() {
         if taken.last().is_none_or(|(.., count)| *count > 0)
             && let Some((id, key)) = keys.next()
+            && let Some(priority) = priority(key, 0)
         {
-            next.extend(priority(key, 0).map(|priority| Reverse((priority, taken.len()))));
+            next.push(Reverse((priority, taken.len())));
             taken.push((id, key, 0));
         }
         let Some(Reverse((_, position))) = next.pop() else { break };
@@ -91,8 +92,10 @@ fn select<'k>(
         batch.push(cached.record.clone());
         left.spend(1, cached.size);
         *count += 1;
-        if order != Order::FirstOfEachKey {
-            next.extend(priority(key, *count).map(|priority| Reverse((priority, position))));
+        if order != Order::FirstOfEachKey
+            && let Some(priority) = priority(key, *count)
+        {
+            next.push(Reverse((priority, position)));
         }
     }
     taken.into_iter().filter(|(.., count)| *count > 0).map(|(id, _, count)| (id, count)).collect()
