@@ -94,7 +94,7 @@ impl Progress<'_> {
             let reason = format!("waiting for the slow subscriber {:?}", subscriber.as_str());
             self.outcome.records[position] = RecordOutcome::Congested(reason);
         }
-        // The window would retry a record that fails after an unsettled one of its topic out of turn.
+        // The sink loop would retry a record that fails after an unsettled one of its topic out of turn.
         for position in 0..self.batch.len() {
             if self.follows_failure(position) {
                 self.outcome.records[position] = RecordOutcome::Unsettled;
