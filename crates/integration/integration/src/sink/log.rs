@@ -50,6 +50,11 @@ pub trait SinkLog: Send {
         0
     }
 
+    /// Like [`Self::read`] for records that the loop has seen, so it also returns after the settings have changed.
+    async fn reread(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
+        self.read(spool, offset, bytes_max).await
+    }
+
     /// Returns for each record whether a newer retained message may have replaced it. By default none has.
     async fn find_replaced(&mut self, records: &[EncodedRecord]) -> io::Result<Vec<bool>> {
         Ok(vec![false; records.len()])
@@ -141,12 +146,19 @@ impl SinkLog for ReplicatedLog {
     }
 
     async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
+        let records = self.reread(spool, offset, bytes_max).await?;
+        // An edited republish sink still cleans its retry spool, whose records precede the edit.
+        if let SpoolId::Sink(name) = &self.id
+            && (!self.settings.is_republish() || spool.number == self.leader.spool(&self.id).number)
+        {
+            placement::stop_if_changed(&self.leader.node, name, &self.settings, self.leader.group).await;
+        }
+        Ok(records)
+    }
+
+    async fn reread(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
         let mut records = self.leader.read(spool, offset, bytes_max).await?;
         if let SpoolId::Sink(name) = &self.id {
-            // An edited republish sink still cleans its retry spool, whose records precede the edit.
-            if !self.settings.is_republish() || spool.number == self.leader.spool(&self.id).number {
-                placement::stop_if_changed(&self.leader.node, name, &self.settings, self.leader.group).await;
-            }
             retried_records::check_again(&self.leader, name, spool, offset, &mut records).await?;
         }
         Ok(records)

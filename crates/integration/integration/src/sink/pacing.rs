@@ -108,6 +108,11 @@ impl Pacing {
         self.attempts.due.max(self.paused_until)
     }
 
+    /// Keeps what the previous machine has learned about the target.
+    pub(super) fn inherit(&mut self, previous: Pacing) {
+        (self.size, self.rate_limit, self.paused_until) = (previous.size, previous.rate_limit, previous.paused_until);
+    }
+
     pub(super) fn resume(&mut self, now: Instant) {
         self.attempts.reset(now);
         self.paused_until = now;

@@ -160,9 +160,13 @@ impl Progress {
         (self.settled + self.settled_deferred).saturating_sub(self.discarded.len() as u64)
     }
 
-    /// Returns the delivered records that are still in the sink's spool.
-    pub(super) fn delivered(&self) -> impl Iterator<Item = u64> {
-        self.runs.iter().flat_map(|(first, end)| *first..end.sequence).filter(|at| !self.discarded.contains_key(at))
+    /// Returns the delivered records in the sink's spool that the next loop may skip. New settings may accept a dead
+    /// letter that is not stored yet, so the records after it must be repeated to keep their order.
+    pub(super) fn skippable(&self) -> impl Iterator<Item = u64> {
+        let settled = self.runs.iter().flat_map(|(first, end)| *first..end.sequence);
+        settled
+            .take_while(|at| self.discarded.get(at).is_none_or(|one| one.letter.is_none()))
+            .filter(|at| !self.discarded.contains_key(at))
     }
 
     /// Extends a removal from the sink's spool over the settled records that follow it.

@@ -10,7 +10,7 @@ use crate::sink::{
 use rollcall_contracts::mutants::Mutant;
 use rollcall_inbox::{Spool, SpoolId, SpoolPosition};
 use rollcall_resources::integration::{BatchOutcome, SinkRecord};
-use std::{io, mem, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How long reads may delay a batch or a commit.
@@ -53,7 +53,7 @@ impl<L: SinkLog> Delivery<L> {
     }
 
     /// Returns `None` if records were removed meanwhile, or the loop must stop.
-    pub(super) async fn read(&mut self, from: SpoolPosition, bytes_max: usize) -> io::Result<Option<Page>> {
+    async fn read(&mut self, from: SpoolPosition, bytes_max: usize) -> io::Result<Option<Page>> {
         let head = self.machine.progress.head;
         if from.sequence < head.sequence {
             return self.retry_spool.read(&mut self.log, from.sequence, head).await;
@@ -69,11 +69,7 @@ impl<L: SinkLog> Delivery<L> {
             () = self.stop.wait() => return Ok(None),
             stored = self.log.read(&readable, from.offset, bytes_max) => stored?,
         };
-        let mut page = Page { from: from.sequence, records: Vec::with_capacity(stored.len()), end: from };
-        for record in stored {
-            let end = page.end.after(&record);
-            page.records.push((mem::replace(&mut page.end, end), record));
-        }
+        let page = Page::new(from, stored);
         Ok((page.end != from).then_some(page))
     }
 

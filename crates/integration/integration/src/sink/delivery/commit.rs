@@ -5,7 +5,7 @@ use crate::{
     metrics,
     sink::{
         log::SinkLog,
-        machine::{Event, RetrySpoolState},
+        machine::{Event, Page, RetrySpoolState},
         progress::Removal,
     },
 };
@@ -26,6 +26,18 @@ impl<L: SinkLog> Delivery<L> {
         if self.machine.is_stale {
             return Ok(None);
         }
+        if self.machine.has_waiting_keys() && Instant::now() >= self.count_at {
+            self.store_delivered().await;
+        }
+        let (removal, now) = (self.next_removal().await, Instant::now());
+        let due = self.machine.removal_due(&removal, now);
+        if due.is_some_and(|due| due <= now) {
+            self.commit(removal).await;
+        }
+        Ok(if has_maintained { Some(now) } else { due })
+    }
+
+    async fn next_removal(&mut self) -> Removal {
         self.handle(Event::RetrySpool(if self.retry_spool.is_compacting() || !self.retry_spool.is_scanned() {
             RetrySpoolState::Locked
         } else if self.log.can_defer() {
@@ -33,20 +45,15 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             RetrySpoolState::Unsupported
         }));
-        if self.machine.has_waiting_keys() && Instant::now() >= self.count_at {
-            self.store_delivered().await;
-        }
         let (mut removal, now) = (self.machine.removal(), Instant::now());
-        if self.machine.wants_to_defer(&removal, now)
-            && let Some(page) = self.read(removal.to, DEFER_READ_BYTES).await?
-        {
+        if self.machine.wants_to_defer(&removal, now) {
+            let stored = self.log.reread(&self.spool, removal.to.offset, DEFER_READ_BYTES).await;
+            // An empty page only postpones the deferral, so the other keys continue.
+            let stored = stored.inspect_err(|error| tracing::warn!(sink = &*self.name, %error, "cannot defer records"));
+            let page = Page::new(removal.to, stored.unwrap_or_default());
             self.machine.defer(&mut removal, page, &self.renderer(), now);
         }
-        let due = self.machine.removal_due(&removal, now);
-        if due.is_some_and(|due| due <= now) {
-            self.commit(removal).await;
-        }
-        Ok(if has_maintained { Some(now) } else { due })
+        removal
     }
 
     /// Does one step of scanning or cleaning the retry spool. Returns false if none is due.
@@ -115,12 +122,12 @@ impl<L: SinkLog> Delivery<L> {
         }
     }
 
-    /// Removes the settled records, and leaves those behind a pending one for the next loop to skip. The caller sets the
-    /// timeout.
+    /// Removes the settled records, and leaves those behind a busy key for the next loop to skip. Only a republish sink
+    /// closes; the others are cancelled. The caller sets the timeout.
     pub(super) async fn close(&mut self) {
-        self.retry_spool.is_closing = true;
+        (self.retry_spool.is_closing, self.machine.is_closing) = (true, true);
         while self.follow_spools().await {
-            let removal = self.machine.removal();
+            let removal = self.next_removal().await;
             if removal.to != self.spool.head {
                 self.commit(removal).await;
                 continue;
@@ -128,7 +135,7 @@ impl<L: SinkLog> Delivery<L> {
             // With settled records in the retry spool, the next loop would repeat only the older records of a key.
             if self.machine.progress.settled_deferred == 0 {
                 let mut delivered = mem::take(&mut self.machine.delivered_earlier);
-                delivered.extend(self.machine.progress.delivered());
+                delivered.extend(self.machine.progress.skippable());
                 self.log.swap_delivered_ahead(self.renderer().stream, delivered);
                 return self.store_delivered().await;
             }

@@ -210,7 +210,8 @@ impl<L: SinkLog> Delivery<L> {
     async fn rebuild(&mut self) -> io::Result<()> {
         self.finish_background().await;
         self.observe();
-        self.machine = new_machine(&self.settings, &self.spool, &self.clock);
+        let previous = mem::replace(&mut self.machine, new_machine(&self.settings, &self.spool, &self.clock));
+        self.machine.pacing.inherit(previous.pacing);
         self.retry_spool = RetrySpool::new(self.log.retry_spool());
         self.journal = RetainedJournal::new(&self.name, self.spool.number);
         if self.settings.orders_retained() {

@@ -26,6 +26,7 @@ use rollcall_resources::integration::{CompiledSink, ConnectorError, SinkRecord};
 use rollcall_types::EncodedRecord;
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
+    mem,
     sync::Arc,
     time::Duration,
 };
@@ -43,6 +44,17 @@ pub(super) struct Page {
     pub(super) from: u64,
     pub(super) records: Vec<(SpoolPosition, EncodedRecord)>,
     pub(super) end: SpoolPosition,
+}
+
+impl Page {
+    pub(super) fn new(from: SpoolPosition, stored: Vec<EncodedRecord>) -> Self {
+        let mut page = Page { from: from.sequence, records: Vec::with_capacity(stored.len()), end: from };
+        for record in stored {
+            let end = page.end.after(&record);
+            page.records.push((mem::replace(&mut page.end, end), record));
+        }
+        page
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -110,17 +122,19 @@ pub(super) struct Machine {
     pub(super) keys: Keys,
     pub(super) progress: Progress,
     pub(super) retained: RetainedOrder,
-    pacing: Pacing,
+    pub(super) pacing: Pacing,
     triage: Triage,
     refusals: RefusalPolicy,
     congestions: BTreeMap<Class, Congestion>,
     retry_spool: RetrySpoolState,
     /// Every record before it is settled or belongs to a key in the table.
     pub(super) read_position: SpoolPosition,
-    /// The unread records that the loop before an edit of the sink has delivered.
+    /// The unread records that the loop before an edit of a republish sink has delivered.
     pub(super) delivered_earlier: BTreeSet<u64>,
     /// Set if the machine no longer describes the spools, and must be replaced.
     pub(super) is_stale: bool,
+    /// Set while a republish sink stores its progress before it stops.
+    pub(super) is_closing: bool,
     turns: batches::Turns,
     timers: removals::Timers,
     /// The number of records that are in flight after their batch has returned.
@@ -151,6 +165,7 @@ impl Machine {
             read_position: head,
             delivered_earlier: BTreeSet::new(),
             is_stale: false,
+            is_closing: false,
             turns: batches::Turns::default(),
             timers: removals::Timers::new(now),
             stragglers: 0,

@@ -86,18 +86,19 @@ impl Machine {
     /// Only records that others have passed are deferred, so an outage copies nothing. Behind a congested receiver all
     /// are, because the nodes learn from the retry spool which publishers to slow down.
     fn deferrable_end(&self) -> u64 {
-        if self.congestions.is_empty() { self.progress.settled_end() } else { self.read_position.sequence }
+        if self.congestions.is_empty() || self.is_closing {
+            self.progress.settled_end()
+        } else {
+            self.read_position.sequence
+        }
     }
 
     /// Returns true if the caller should pass the page after this removal to [`Self::defer`].
     pub(in crate::sink) fn wants_to_defer(&self, removal: &Removal, now: Instant) -> bool {
         let is_prompt = self.progress.has_deferred() || self.progress.has_discarded() || !self.congestions.is_empty();
         let has_waited = now - self.timers.waiting_since >= if is_prompt { TICK } else { DEFER_DELAY };
-        self.has_waiting_keys()
-            && self.retry_spool == RetrySpoolState::Open
-            && now >= self.timers.defer_at
-            && (has_waited || self.is_short_of_space())
-            && self.ends_at_deferrable(removal)
+        let is_due = self.has_waiting_keys() && now >= self.timers.defer_at && (has_waited || self.is_short_of_space());
+        (is_due || self.is_closing) && self.retry_spool == RetrySpoolState::Open && self.ends_at_deferrable(removal)
     }
 
     fn ends_at_deferrable(&self, removal: &Removal) -> bool {
@@ -106,6 +107,7 @@ impl Machine {
 
     /// Extends a removal over the records of waiting keys, and the settled records between them.
     pub(in crate::sink) fn defer(&mut self, removal: &mut Removal, page: Page, renderer: &Renderer, now: Instant) {
+        let has_records = !page.records.is_empty();
         for (start, stored) in page.records {
             let sequence = start.sequence;
             if sequence < removal.to.sequence {
@@ -128,7 +130,7 @@ impl Machine {
             self.progress.extend(removal);
         }
         let has_more = removal.is_full || (page.end.sequence..self.deferrable_end()).contains(&removal.to.sequence);
-        if !has_more {
+        if !has_more || !has_records {
             let is_urgent = self.is_short_of_space() && !removal.deferred.is_empty();
             self.timers.defer_at = now + if is_urgent { COMMIT_INTERVAL } else { TICK };
         }
@@ -138,6 +140,7 @@ impl Machine {
         match key.state {
             State::Waiting { .. } | State::InFlight { cause: Some(_), .. } => true,
             State::InFlight { cause: None, .. } => self.is_short_of_space(),
+            State::Ready if self.is_closing && !key.is_busy => true,
             // Copying a backlog that is being sent would cost throughput, unless it waits behind the retry spool.
             State::Ready => key.cursor.is_some() && self.progress.is_deferred(id),
         }

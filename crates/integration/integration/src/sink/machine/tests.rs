@@ -97,7 +97,7 @@ fn healthy_keys_keep_the_order_of_the_spool_and_skip_what_was_delivered_before_a
     let mut driver = Driver::new(&["a", "a", "b", "c", "a", "b"].map(|key| ("t", key, 1)));
     driver.machine.delivered_earlier.insert(3);
     assert_eq!(driver.send(&[Delivered]), [0, 1, 2, 4, 5]);
-    assert_eq!(Vec::from_iter(driver.machine.progress.delivered()), [0, 3]);
+    assert_eq!(Vec::from_iter(driver.machine.progress.skippable()), [0, 3]);
     assert_eq!(driver.machine.removal().to.sequence, 1);
 }
 
@@ -114,4 +114,21 @@ fn a_failed_key_leaves_its_backlog_on_disk_and_catches_up_in_order() {
         assert_eq!(driver.send(&[Delivered]), [sequence]);
     }
     assert_eq!((driver.machine.removal().to.sequence, driver.machine.keys.cached.memory), (41, 0));
+}
+
+#[test]
+fn a_closing_loop_stores_what_has_passed_a_failed_record_and_skips_nothing_after_a_dead_letter() {
+    let mut driver = Driver::new(&["a", "b", "b", "b"].map(|key| ("t", key, 1)));
+    driver.send(&[Refused("500".into()), Delivered, RecordOutcome::Rejected("too large".into()), Delivered]);
+    let Driver { mut machine, renderer, spool, now, .. } = driver;
+    assert_eq!(Vec::from_iter(machine.progress.skippable()), [1]);
+
+    let (mut removal, start, now) = (machine.removal(), SpoolPosition::default(), now + TICK);
+    assert!(machine.wants_to_defer(&removal, now));
+    machine.defer(&mut removal, Page::new(start, Vec::new()), &renderer, now);
+    assert!(!machine.wants_to_defer(&removal, now), "a failed read is not repeated at once");
+    machine.is_closing = true;
+    assert!(machine.wants_to_defer(&removal, now));
+    machine.defer(&mut removal, Page::new(start, spool), &renderer, now);
+    assert_eq!((removal.to.sequence, removal.deferred.len(), removal.dead.len()), (4, 1, 1));
 }
