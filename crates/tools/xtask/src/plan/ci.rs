@@ -7,15 +7,31 @@ use super::scenarios::cluster;
 use super::{DRILL_TIMEOUT, build_binaries, step};
 use crate::step::{Step, StepTimeout};
 
-/// Tests that take minutes each. CI skips them, and runs the same faults against Kafka, on a smaller cluster or with
-/// fewer seeds; `verify` and the campaign run them.
-const LONG_TESTS: [&str; 6] = [
+/// CI skips these slow tests, and runs the same faults against Kafka, on a smaller cluster or with fewer seeds.
+/// `verify` and the campaign run them.
+const LONG_TESTS: [&str; 20] = [
     "fleet_mutants::",
     "seeds::no_seed_breaks_a_promise",
     "a_large_cluster_loses_four_nodes",
     "rocketmq_loses_nothing_through_outages",
     "an_mqtt_bridge_loses_nothing_through_outages",
     "an_http_sink_loses_nothing_through_outages",
+    // Measurements and load tests, which need their full size to show much.
+    "integration::postgres::speed::",
+    "status_table::cost::",
+    "calls::latency::",
+    "alerts::many_records::",
+    "fleet::login_overload::",
+    "importing::many_users::",
+    "under_churn_and_messages",
+    "sustained_load_keeps_memory",
+    "bystander::a_bystander_does_no_work_for_other",
+    // The simulation and a shorter scenario test the same faults.
+    "status_table::fleet::",
+    "integration::fleet::",
+    "fleet::node_loss::",
+    "under_churn_and_crashes",
+    "inboxes::membership::",
 ];
 
 /// The scenario modules that `cargo xtask test` runs. They need neither root nor other programs, and none runs alone.
