@@ -51,6 +51,9 @@ pub trait UserSource: Send + Sync + 'static {
     /// Returns true if staff can sign in through an identity provider.
     fn has_identity_provider(&self) -> bool;
 
+    /// Returns true if the TDMQ API has an access key with this id.
+    fn has_access_key(&self, secret_id: &str) -> bool;
+
     /// Returns the cluster's current time, against which block rules and tokens expire.
     fn now(&self) -> ClusterTime;
 

@@ -132,6 +132,7 @@ impl Admission {
         match name.split_once(':') {
             Some(("sso", _)) => self.users.has_identity_provider(),
             Some(("token", id)) => self.users.token(id).is_some(),
+            Some(("key", secret_id)) => self.users.has_access_key(secret_id),
             _ => false,
         }
     }
@@ -176,7 +177,8 @@ impl Admission {
                 let said = authenticator.authenticate(presented).await;
                 match &said {
                     Ok(AuthenticationResult::Accepted(account)) if self.is_staff_name(&account.username) => {
-                        presented.explain("the user name is reserved for single sign-on or an API token");
+                        presented
+                            .explain("the user name is reserved for single sign-on, an API token or an access key");
                         return Ok(AuthenticationResult::Refused);
                     }
                     Ok(AuthenticationResult::Accepted(_)) => self.record_success(presented.source, name),

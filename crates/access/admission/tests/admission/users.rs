@@ -130,6 +130,10 @@ impl Users {
 }
 
 impl UserSource for Users {
+    fn has_access_key(&self, secret_id: &str) -> bool {
+        secret_id == "tool"
+    }
+
     fn has_identity_provider(&self) -> bool {
         true
     }

@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 use rollcall_admission::UserSource;
 use rollcall_broker::Broker;
 use rollcall_cluster::{
-    ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, PasswordVerifier, ScramKeys, User,
-    VerifierKeyId,
+    ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, PasswordVerifier, ResourceKey,
+    ScramKeys, User, VerifierKeyId,
 };
 use rollcall_contracts::{ClientCertificate, certificate_id};
 use rollcall_raft::Replication;
-use rollcall_resources::{ResourceKind as _, sso::SsoProviderKind};
+use rollcall_resources::{AccessKeyKind, ResourceKind as _, sso::SsoProviderKind};
 use rollcall_tls::Certificates;
 use rollcall_types::ClusterTime;
 use std::{
@@ -163,6 +163,11 @@ impl UserSource for ReplicatedAccounts {
     fn token(&self, id: &str) -> Option<(ApiToken, Option<ClusterTime>)> {
         let state = &self.replication.groups().cluster().replica().read().state;
         state.access().tokens().get(id).map(|token| (token.clone(), state.deadline(token.end())))
+    }
+
+    fn has_access_key(&self, secret_id: &str) -> bool {
+        let key = ResourceKey::new(AccessKeyKind::PATH, secret_id);
+        self.replication.groups().cluster().replica().read().state.resources().get(&key).is_some()
     }
 
     fn has_identity_provider(&self) -> bool {
