@@ -39,7 +39,7 @@ pub(super) fn of(changes: &ChangeSet) -> Vec<ChangeFinding> {
 fn of_sso_names(changes: &ChangeSet) -> Option<ChangeFinding> {
     let names_provider = changes.resource_keys.iter().any(|key| key.kind == PROVIDERS);
     let kept = changes.stored_sso_names.iter().filter(|name| names_provider && !changes.deleted_users.contains(*name));
-    let names: Vec<&String> = changes.new_sso_names.iter().chain(kept).collect();
+    let names: Vec<&String> = kept.collect();
     if names.is_empty() || changes.resources.after.count(PROVIDERS) == 0 {
         return None;
     }

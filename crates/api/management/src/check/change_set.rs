@@ -26,8 +26,6 @@ pub(crate) struct ChangeSet {
     pub(super) roles: BTreeMap<String, (Option<Role>, Role)>,
     /// The first stored users whose names have the prefix of single sign-on.
     pub(super) stored_sso_names: Vec<String>,
-    /// The new users with that prefix.
-    pub(super) new_sso_names: Vec<String>,
     /// The id of a certificate that is registered or activated although a list revokes it.
     pub(super) listed_certificate: Option<String>,
     pub(super) block_rule: Versions<Option<BlockRule>>,
@@ -118,9 +116,6 @@ impl ChangeSet {
 
     /// Deletes the user if `role` is `None`.
     pub(crate) fn set_user(&mut self, state: &ClusterState, name: &str, role: Option<Role>) {
-        if role.is_some() && name.starts_with(sso_names::PREFIX) && state.user(name).is_none() {
-            self.new_sso_names.push(name.to_owned());
-        }
         match (state.user(name).map(|user| user.role), role) {
             (before, Some(after)) if before.unwrap_or(Role::Client) != after => {
                 self.roles.insert(name.to_owned(), (before, after));

@@ -63,7 +63,15 @@ fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
     let read = |path: &str| parsed(&call(&cluster, (0, ADMIN), "GET", path, &Value::Null));
     let put_user = |path: &str| call(&cluster, (0, ADMIN), "PUT", path, &json!({"password": "seven green kettles"}));
     assert_eq!(put_user("users/sso%3Aold").status, 201);
+    let plan_rejects = |name: &str| {
+        let entry = json!({"section": "users", "name": name, "fields": {}, "references": ["password"]});
+        let body = json!({"manifest": {"sections": ["users"], "entries": [entry]}});
+        let plan = parsed(&call(&cluster, (0, ADMIN), "POST", "manifest/plan", &body));
+        plan["errors"].to_string().contains("must not start with sso:")
+    };
+    assert!(!plan_rejects("sso:new"));
     admit(&["ops"]);
+    assert_eq!(["sso:old", "sso:new"].map(plan_rejects), [false, true]);
     assert_eq!(put_user("users/sso%3Aold").status, 200);
     assert!(put_user("users/sso%3Anew").text().contains("must not start with sso:"));
     let second = json!({"issuer": issuer, "client_id": "other", "rules": []});
