@@ -1,8 +1,8 @@
 //! Extracts the fields of a DER client certificate (RFC 5280). A verified certificate that cannot be parsed is
 //! rejected.
 
-use crate::authorities::verifier;
-use rollcall_cluster::CertificateFields;
+use crate::{authorities::verifier, issuers::fixed_serial};
+use rollcall_cluster::{CertificateFields, IssuedSerial, IssuerId};
 use rollcall_contracts::{ClientCertificate, FINGERPRINT_BYTES};
 use rollcall_text_files::Pem;
 use rustls::{
@@ -63,14 +63,18 @@ pub fn parse_der_certificate(der: &[u8]) -> Option<ClientCertificate> {
     parse_certificate(&CertificateDer::from(der))
 }
 
+/// Stands for the unknown CA behind a proxy, so that a dry run can select names with a list. No real CA has this id.
+pub(crate) const PROXY_ISSUER: IssuerId = [0; 32];
+
 /// Describes a certificate that a proxy has verified, of which only the common name is known. Its fingerprint differs
 /// from that of any real certificate and any other name.
 #[must_use]
 pub fn certificate_from_proxy(common_name: &str) -> ClientCertificate {
+    let fingerprint: [u8; FINGERPRINT_BYTES] = Sha256::digest(format!("proxy:{common_name}")).into();
     ClientCertificate {
-        fingerprint: Sha256::digest(format!("proxy:{common_name}")).into(),
+        fingerprint,
         serial: String::new(),
-        chain: Vec::new(),
+        chain: vec![IssuedSerial { issuer: PROXY_ISSUER, serial: fixed_serial(&fingerprint) }],
         fields: Arc::new(CertificateFields::name_only(common_name)),
         distinguished_name: String::new(),
         alternative_names: Vec::new(),

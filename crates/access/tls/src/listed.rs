@@ -1,12 +1,12 @@
 //! Applies the stored revocation lists to registered certificates, of which only the CA and the serial are stored.
 
 use crate::issuers::{KnownIssuer, chain, fixed_serial};
-use rollcall_cluster::{ClusterState, DeviceCertificate, IssuedSerial, IssuerId, RevocationLists};
+use rollcall_cluster::{ClusterState, DeviceCertificate, IssuedSerial, IssuerId, RevocationList};
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
 pub struct ListedCertificates<'a> {
-    lists: &'a RevocationLists,
+    lists: Vec<&'a RevocationList>,
     /// The id of each registered CA in lists, and whether a registered CA above it has revoked it.
     authorities: BTreeMap<&'a str, (IssuerId, bool)>,
 }
@@ -14,8 +14,12 @@ pub struct ListedCertificates<'a> {
 impl<'a> ListedCertificates<'a> {
     #[must_use]
     pub fn new(state: &'a ClusterState) -> Self {
-        let (lists, mut authorities) = (state.revocation_lists(), BTreeMap::new());
-        if lists.iter().next().is_some() {
+        Self::with_lists(state, state.revocation_lists().iter().collect())
+    }
+
+    pub(crate) fn with_lists(state: &'a ClusterState, lists: Vec<&'a RevocationList>) -> Self {
+        let mut authorities = BTreeMap::new();
+        if !lists.is_empty() {
             let registered = state.access().authorities().iter();
             let parsed: Vec<(&str, KnownIssuer)> =
                 registered.filter_map(|(id, one)| Some((id.as_str(), KnownIssuer::parse(&one.der)?))).collect();

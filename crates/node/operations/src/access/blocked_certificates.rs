@@ -1,9 +1,9 @@
 //! Decides whether a presented certificate is revoked or inactive, for logins and open connections alike.
 
-use super::proxy_names::BlockedProxyNames;
 use parking_lot::{Mutex, MutexGuard};
 use rollcall_cluster::{ClusterState, DeviceCertificate, IssuerId};
 use rollcall_contracts::{ClientCertificate, certificate_id};
+use rollcall_tls::BlockedProxyNames;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -7,7 +7,6 @@ pub mod bootstrap_access;
 pub mod control;
 pub mod devices;
 pub mod passwords;
-mod proxy_names;
 pub mod settings;
 pub mod sso;
 mod verifier_fetch;

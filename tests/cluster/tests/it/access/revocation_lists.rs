@@ -1,8 +1,8 @@
 //! Revocation lists from OpenSSL close the right connections on every transport and node, and survive a restore.
 
-use super::tls_devices::{EC_KEY, FOR_LOCALHOST, Files, SIGNED, await_refusal, free_address};
+use super::tls_devices::{EC_KEY, FOR_LOCALHOST, Files, SIGNED, await_refusal, free_address, run, serial, write_list};
 use super::{NOT_AUTHORIZED, SOON, audit::assert_audited};
-use crate::common::{assert_closed, call, cli, outcome};
+use crate::common::{assert_closed, call};
 use rollcall_test_cluster::config::{ADMIN, USER};
 use rollcall_test_cluster::mqtt::{Connection, Refused, Version, client_config, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline, http, tools};
@@ -10,7 +10,7 @@ use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 use serde_json::{Value, json};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::{fs, ops::Range, sync::Arc};
+use std::{fs, sync::Arc};
 
 const BAD_CREDENTIALS: u8 = 0x86;
 /// MQTT 3.1.1, whose CONNACK has a fixed size.
@@ -54,22 +54,6 @@ impl Socket {
     }
 }
 
-/// Returns 20 bytes in hexadecimal.
-fn serial(number: u32) -> String {
-    format!("7F{number:038X}")
-}
-
-/// Writes a version 1 list that is long overdue.
-fn write_list(files: &Files, name: &str, issuer: &str, year: u16, serials: Range<u32>) {
-    let rows: Vec<_> =
-        serials.map(|n| format!("R\t400101000000Z\t200101000000Z\t{}\tunknown\t/CN=x\n", serial(n))).collect();
-    fs::write(files.path("index"), rows.concat()).unwrap();
-    fs::write(files.path("ca.cnf"), "[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\n").unwrap();
-    let dates = format!("-crl_lastupdate {year}0101000000Z -crl_nextupdate {year}0201000000Z");
-    let signer = format!("-cert {issuer}.pem -keyfile {issuer}.pem.key");
-    files.run("openssl", &format!("ca -gencrl -config ca.cnf {signer} {dates} -out {name}")).unwrap();
-}
-
 /// The large list revokes `lost`, the version 1 certificate `old`, and the intermediate CA of `orphan`.
 fn certificates_and_lists() -> Files {
     let files = Files::new();
@@ -105,12 +89,6 @@ fn start(files: &Files, authenticator: &str, options: Options) -> (Cluster, Vec<
         ports.push(Ports { tls, wss, https });
     });
     (cluster, ports)
-}
-
-fn run(cluster: &Cluster, files: &Files, command: &str) -> Result<String, String> {
-    let arguments: Vec<&str> = command.split(' ').collect();
-    let (code, text) = outcome(cli(cluster, (0, ADMIN), &arguments).current_dir(files.path("")).output());
-    if code == Some(0) { Ok(text) } else { Err(text) }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Devices with a small or old TLS stack (Mbed TLS), and devices whose TLS ends at a proxy (HAProxy).
 
 use super::{NOT_AUTHORIZED, SOON, postgres_logins::one_node};
-use crate::common::{assert_closed, call, json_of};
+use crate::common::{assert_closed, call, cli, json_of, outcome};
 use crate::interop::start;
 use crate::presence::events::text;
 use rollcall_test_cluster::config::{ADMIN, FORBIDDEN_USER};
@@ -9,7 +9,7 @@ use rollcall_test_cluster::mqtt::{Connect, Connection, Identity, Refused, Versio
 use rollcall_test_cluster::{Cluster, Options, deadline, ports, tools};
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpStream};
-use std::{fs, process::Command};
+use std::{fs, ops::Range, process::Command};
 
 pub(super) const EC_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
 pub(super) const SIGNED: &str = "-CA ca.pem -CAkey ca.pem.key";
@@ -93,6 +93,40 @@ pub(super) fn await_refusal(cluster: &Cluster, cause: &str) -> String {
         let listed = call(cluster, (0, ADMIN), "GET", "refusals", &Value::Null).text();
         if listed.contains(cause) { Ok(listed) } else { Err(listed) }
     })
+}
+
+/// Returns 20 bytes in hexadecimal.
+pub(super) fn serial(number: u32) -> String {
+    format!("7F{number:038X}")
+}
+
+/// Writes a version 1 list that is long overdue.
+pub(super) fn write_list(files: &Files, name: &str, issuer: &str, year: u16, serials: Range<u32>) {
+    let rows: Vec<_> =
+        serials.map(|n| format!("R\t400101000000Z\t200101000000Z\t{}\tunknown\t/CN=x\n", serial(n))).collect();
+    fs::write(files.path("index"), rows.concat()).unwrap();
+    fs::write(files.path("ca.cnf"), "[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\n").unwrap();
+    let dates = format!("-crl_lastupdate {year}0101000000Z -crl_nextupdate {year}0201000000Z");
+    let signer = format!("-cert {issuer}.pem -keyfile {issuer}.pem.key");
+    files.run("openssl", &format!("ca -gencrl -config ca.cnf {signer} {dates} -out {name}")).unwrap();
+}
+
+pub(super) fn run(cluster: &Cluster, files: &Files, command: &str) -> Result<String, String> {
+    let arguments: Vec<&str> = command.split(' ').collect();
+    let (code, text) = outcome(cli(cluster, (0, ADMIN), &arguments).current_dir(files.path("")).output());
+    if code == Some(0) { Ok(text) } else { Err(text) }
+}
+
+fn assert_list_counts_and_closes(cluster: &Cluster, files: &Files, proxy: SocketAddr) {
+    let mut connection = files.log_in(proxy, "meter", Some(&files.identity("meter"))).unwrap();
+    let set = |arguments: &str| run(cluster, files, &format!("revocation-lists set {arguments}"));
+    for (serials, is_counted) in [(2..3, false), (1..2, true)] {
+        write_list(files, "ca.crl", "ca", 2021, serials);
+        let tried = deadline::until("format 9 is adopted", SOON, || set("ca.crl --dry-run"));
+        assert_eq!(tried.contains(r#": 1 ("meter")"#), is_counted, "{tried}");
+    }
+    set("ca.crl").unwrap();
+    assert_closed(&mut connection, NOT_AUTHORIZED, SOON);
 }
 
 fn assert_revocation_applies(cluster: &Cluster, files: &Files, to: SocketAddr) {
@@ -189,10 +223,10 @@ fn a_device_logs_in_by_the_name_that_haproxy_verified_only_if_that_is_enabled() 
             assert_eq!(rejection(proxy, "meter"), None);
             assert_eq!(rejection(proxy, FORBIDDEN_USER.0), Some(Refused::Code(NOT_AUTHORIZED)));
             assert_revocation_applies(&cluster, &files, proxy);
-            files.issue("meter", &format!("{EC_KEY} {SIGNED} {FOR_LOCALHOST}")).unwrap();
+            files.issue("meter", &format!("{EC_KEY} {SIGNED} {FOR_LOCALHOST} -set_serial 0x{}", serial(1))).unwrap();
             let replacement = json!({"certificate": files.read("meter.pem")});
             assert!(call(&cluster, (0, ADMIN), "POST", "certificates", &replacement).status < 300);
-            assert_eq!(rejection(proxy, "meter"), None);
+            assert_list_counts_and_closes(&cluster, &files, proxy);
         } else {
             assert_eq!(rejection(proxy, "meter"), anonymous);
         }

@@ -3,20 +3,24 @@
 //! The name of a revoked or inactive certificate is blocked, except while a trusted certificate that has not expired
 //! shares it. Otherwise a device could never use a replacement. A certificate on a revocation list counts as revoked.
 
+use crate::{
+    client::{PROXY_ISSUER, certificate_from_proxy},
+    issuers::fixed_serial,
+    listed::ListedCertificates,
+};
 use parking_lot::Mutex;
-use rollcall_cluster::{ClusterState, DeviceCertificate};
+use rollcall_cluster::{ClusterState, DeviceCertificate, RevocationList, SerialSet};
 use rollcall_contracts::{FINGERPRINT_BYTES, wall_clock};
-use rollcall_tls::{ListedCertificates, certificate_from_proxy};
 use std::collections::{BTreeMap, HashMap};
 
 /// The Unix time in seconds after which a name is blocked, by its fingerprint from [`certificate_from_proxy`].
 type Deadlines = HashMap<[u8; FINGERPRINT_BYTES], u64>;
 
 /// Caches the blocked names until the certificates may have changed.
-#[derive(Default)]
-pub(super) struct BlockedProxyNames(Mutex<Cache>);
+#[derive(Debug, Default)]
+pub struct BlockedProxyNames(Mutex<Cache>);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Cache {
     revision: u64,
     /// A registration changes only this number, not the revision.
@@ -25,7 +29,8 @@ struct Cache {
 }
 
 impl BlockedProxyNames {
-    pub(super) fn contains(&self, state: &ClusterState, fingerprint: &[u8]) -> bool {
+    #[must_use]
+    pub fn contains(&self, state: &ClusterState, fingerprint: &[u8]) -> bool {
         let (access, revision) = (state.access(), state.permissions_revision());
         let certificates = access.certificates().len();
         let mut cache = self.0.lock();
@@ -35,8 +40,23 @@ impl BlockedProxyNames {
                 deadlines(access.certificates(), |id| access.is_certificate_trusted(id), |one| listed.contains(one));
             *cache = Cache { revision, certificates, names };
         }
-        cache.names.get(fingerprint).is_some_and(|after_s| wall_clock().unix_ms() / 1000 > *after_s)
+        cache.names.get(fingerprint).is_some_and(|after_s| has_passed(*after_s))
     }
+}
+
+/// Returns a list that revokes each [`certificate_from_proxy`] whose name is blocked once `proposed` is stored.
+#[must_use]
+pub fn proxy_names_blocked_with(state: &ClusterState, proposed: &RevocationList) -> RevocationList {
+    let others = state.revocation_lists().iter().filter(|list| list.id != proposed.id);
+    let (access, listed) = (state.access(), ListedCertificates::with_lists(state, others.chain([proposed]).collect()));
+    let names = deadlines(access.certificates(), |id| access.is_certificate_trusted(id), |one| listed.contains(one));
+    let blocked = names.into_iter().filter(|(_, after_s)| has_passed(*after_s));
+    let serials = SerialSet::new(blocked.map(|(fingerprint, _)| fixed_serial(&fingerprint)).collect());
+    RevocationList { issuer: PROXY_ISSUER, serials, ..RevocationList::default() }
+}
+
+fn has_passed(deadline_s: u64) -> bool {
+    wall_clock().unix_ms() / 1000 > deadline_s
 }
 
 fn deadlines(
