@@ -28,7 +28,7 @@ pub use client::{
 pub use entry::{CertificateFiles, LoadError};
 pub use explain::{explain_handshake_error, explain_handshake_text};
 pub use issuers::issuer_id;
-pub use listed::ListedCertificates;
+pub use listed::{ListedCertificates, is_authority_listed};
 pub use metrics::describe_metrics;
 pub use proxy_names::{BlockedProxyNames, proxy_names_blocked_with};
 pub use records::{RECORD_BYTES_MAX, requested_record_limit, split_first_record};

@@ -1,6 +1,6 @@
 //! Applies the stored revocation lists to registered certificates, of which only the CA and the serial are stored.
 
-use crate::issuers::{KnownIssuer, chain, fixed_serial};
+use crate::issuers::{KnownIssuer, chain, fixed_serial, issuer_id};
 use rollcall_cluster::{ClusterState, DeviceCertificate, IssuedSerial, IssuerId, RevocationList};
 use std::collections::BTreeMap;
 
@@ -41,4 +41,17 @@ impl<'a> ListedCertificates<'a> {
         let link = IssuedSerial { issuer, serial: fixed_serial(&raw) };
         is_revoked || self.lists.iter().any(|list| list.revokes(&[link]))
     }
+}
+
+/// Returns true if a registered CA above this CA certificate (DER) has revoked it.
+#[must_use]
+pub fn is_authority_listed(state: &ClusterState, der: &[u8]) -> bool {
+    let parsed: Vec<KnownIssuer> =
+        state.access().authorities().values().filter_map(|one| KnownIssuer::parse(&one.der)).collect();
+    let known: Vec<&KnownIssuer> = parsed.iter().collect();
+    let mut above = chain(der, &known, false).unwrap_or_default();
+    // A root's list does not apply to the root.
+    let own_id = issuer_id(der);
+    above.retain(|link| Some(link.issuer) != own_id);
+    state.revocation_lists().iter().any(|list| list.revokes(&above))
 }

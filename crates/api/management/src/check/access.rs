@@ -28,9 +28,9 @@ pub(super) fn of(changes: &ChangeSet) -> Vec<ChangeFinding> {
         true => ChangeFinding::note("trust_granted", section, id, "devices may log in with it"),
         false => ChangeFinding::warning("trust_withdrawn", section, id, TRUST_WITHDRAWN),
     }));
-    if let Some(id) = &changes.listed_certificate {
-        let message = "a stored revocation list revokes it, so it cannot log in, whatever its state";
-        findings.push(ChangeFinding::warning("certificate_listed", "certificates", id, message));
+    if let Some((section, id)) = &changes.listed_certificate {
+        let message = "a stored revocation list revokes it, so no device can log in with it, whatever its state";
+        findings.push(ChangeFinding::warning("certificate_listed", section, id, message));
     }
     findings.extend(of_sso_names(changes));
     findings

@@ -6,7 +6,7 @@ use rollcall_cluster::{
     BlockRule, CertificateState, ClusterState, DeviceCertificate, ManagedChange, Policy, PolicyChange, PolicyImport,
     PolicyImportResult, PolicySet, ResourceChange, ResourceKey, Resources, RevocationList, Role, UserChange,
 };
-use rollcall_tls::ListedCertificates;
+use rollcall_tls::{ListedCertificates, is_authority_listed};
 use rollcall_types::ClusterTime;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +26,8 @@ pub(crate) struct ChangeSet {
     pub(super) roles: BTreeMap<String, (Option<Role>, Role)>,
     /// The first stored users whose names have the prefix of single sign-on.
     pub(super) stored_sso_names: Vec<String>,
-    /// The id of a certificate that is registered or activated although a list revokes it.
-    pub(super) listed_certificate: Option<String>,
+    /// The section and id of a certificate or CA that is registered or activated although a list revokes it.
+    pub(super) listed_certificate: Option<(&'static str, String)>,
     pub(super) block_rule: Versions<Option<BlockRule>>,
     pub(super) trust: Option<TrustChange>,
     pub(super) revocation_list: Versions<Option<RevocationList>>,
@@ -88,7 +88,10 @@ impl ChangeSet {
                 set.set_certificate(state, id, *new == CertificateState::Active);
             }
             Change::RegisterCertificate { id, certificate } if is_listed(state, certificate) => {
-                set.listed_certificate = Some(id.clone());
+                set.listed_certificate = Some(("certificates", id.clone()));
+            }
+            Change::RegisterAuthority { id, authority } if is_authority_listed(state, &authority.der) => {
+                set.listed_certificate = Some(("certificate-authorities", id.clone()));
             }
             Change::DeleteCertificate { id } => set.set_certificate(state, id, false),
             Change::PutRevocationList(update) => {
@@ -160,14 +163,19 @@ impl ChangeSet {
     }
 
     fn set_authority(&mut self, state: &ClusterState, id: &str, is_active: bool) {
-        let differs = state.access().authorities().get(id).is_some_and(|stored| stored.active != is_active);
+        let stored = state.access().authorities().get(id);
+        if is_active && stored.is_some_and(|stored| is_authority_listed(state, &stored.der)) {
+            self.listed_certificate = Some(("certificate-authorities", id.to_owned()));
+            return;
+        }
+        let differs = stored.is_some_and(|stored| stored.active != is_active);
         self.trust = differs.then(|| TrustChange { section: "certificate-authorities", id: id.to_owned(), is_active });
     }
 
     fn set_certificate(&mut self, state: &ClusterState, id: &str, is_active: bool) {
         let stored = state.access().certificates().get(id);
         if is_active && stored.is_some_and(|stored| is_listed(state, stored)) {
-            self.listed_certificate = Some(id.to_owned());
+            self.listed_certificate = Some(("certificates", id.to_owned()));
             return;
         }
         let differs = stored.is_some_and(|stored| (stored.state == CertificateState::Active) != is_active);

@@ -168,7 +168,8 @@ fn revoke_beside_passwords_and_back_up(files: &Files) {
         assert_eq!(response.status, 201, "{}", response.text());
         response.header("rollcall-findings").is_some_and(|findings| findings.contains("certificate_listed"))
     };
-    register("certificate-authorities", "ca.pem");
+    let authorities = ["ca.pem", "closed.pem", "factory.pem"];
+    assert_eq!(authorities.map(|file| register("certificate-authorities", file)), [false, true, false]);
     assert_eq!(["lost.pem", "kept.pem"].map(|file| register("certificates", file)), [true, false]);
 }
 
