@@ -24,12 +24,14 @@ use files::FileChecks;
 use history::AlarmRecorder;
 use losses::LossWatch;
 use parking_lot::Mutex;
+use rollcall_cluster::FLEET_KIND;
 use rollcall_config::Config;
 use rollcall_contracts::{
     ActiveAlarm, Alarm, AlarmKind, AlarmRecord, Alarms, ClusterAlarms, LeaseGate as _, wall_clock,
 };
 use rollcall_integration::{Integration, IntegrationAlarms};
 use rollcall_proto::Kind;
+use rollcall_resources::{ResourceKind as _, sso::SsoProviderKind};
 use rollcall_serving::Member;
 use rollcall_tls::Certificates;
 use rollcall_types::NodeId;
@@ -193,8 +195,12 @@ impl AlarmMonitor {
         const MESSAGE: &str = "a credential is limited to fleets, but /metrics shows all fleets without credentials; \
                                give the scraper a token with scope read, and set auth.protect_metrics";
         let state = &self.member.replication.groups().cluster().replica().read().state;
-        let is_exposed =
-            !self.protect_metrics && state.access().tokens().values().any(|token| token.restriction.fleets.is_some());
+        // A CI job's token is never stored, so only the provider's rules show its limit.
+        let providers =
+            state.resources().of_kind(SsoProviderKind::PATH).into_iter().flat_map(|set| set.by_name().values());
+        let has_limited_rule = providers.flat_map(|one| &one.content.uses).any(|key| key.kind == FLEET_KIND);
+        let is_exposed = !self.protect_metrics
+            && (has_limited_rule || state.access().tokens().values().any(|token| token.restriction.fleets.is_some()));
         is_exposed.then(|| Alarm::new(AlarmKind::MetricsExposed, MESSAGE))
     }
 
