@@ -95,7 +95,9 @@ pub use messages::publish::{
     DeliveryTarget, EnqueueFuture, FanOut, LocalDeliveryOutcome, NodeDelivery, OwnerLinks, PeerAcks, PeerPublisher,
     PendingAcks, UnservedGroup,
 };
-pub use messages::retained_store::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
+pub use messages::retained_store::{
+    RetainError, RetainedCommit, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore,
+};
 pub use messages::routes::{InboxRouteProgress, InboxRouteSink, RouteAnnouncer, RoutePropagation};
 pub use messages::routing_report::{BROADCAST_EXAMPLES_MAX, BroadcastSubscriptions, RoutingCounts, RoutingReport};
 pub use messages::session_links::SessionLinks;

@@ -180,7 +180,8 @@ impl Broker {
             &sessions,
             &access,
             &share_cleanup,
-            &wills.catch_up,
+            &wills.new_routes,
+            &delivery.unrouted,
         );
         let server_subscriber = ServerSubscriber::new(&subscriber, &retained);
         let auto_subscriber = AutoSubscriber::new(&resources, catalog.watch(), &server_subscriber);

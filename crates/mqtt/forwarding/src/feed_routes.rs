@@ -7,10 +7,20 @@ use rollcall_types::{ClientId, Destination, Message, QoS};
 
 /// Shared subscriptions are not included, because the partition's leader dispatches a will to them.
 pub(crate) fn will_readers(routes: &RemoteRoutes, client_id: &ClientId, will: &Message) -> Vec<Destination> {
-    let mut matches = routes.unresolved_routes(&will.topic, will.qos);
-    // The will's own client has no connection, and its inbox group reads all entries.
-    matches.patterns.retain(|pattern| pattern.client_id != *client_id && !Mutant::FeedIgnoresPatterns.is_on());
-    non_shared_readers(matches)
+    let readers_at = |qos| {
+        let mut matches = routes.unresolved_routes(&will.topic, qos);
+        // The will's own client has no connection, and its inbox group reads all entries.
+        matches.patterns.retain(|pattern| pattern.client_id != *client_id && !Mutant::FeedIgnoresPatterns.is_on());
+        non_shared_readers(matches)
+    };
+    let mut readers = readers_at(will.qos);
+    if will.retain && will.qos > QoS::AtMostOnce {
+        // The node of a persistent subscriber waits for the will's commit before it reads the retained store.
+        readers.extend(readers_at(QoS::AtMostOnce));
+        readers.sort_unstable();
+        readers.dedup();
+    }
+    readers
 }
 
 /// Every destination with members of a shared subscription reads an event, and decides whether it is responsible.

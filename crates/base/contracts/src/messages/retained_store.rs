@@ -4,7 +4,10 @@ use async_trait::async_trait;
 use rollcall_retained::{RetainedCursor, RetainedListing, TopicSelection};
 use rollcall_types::{Message, PartitionId, RetainedVersion};
 use serde::{Deserialize, Serialize};
-use std::{sync::Arc, time::Duration};
+use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
+
+/// Resolves when a queued change is committed. Dropping it cancels the change, unless that was already sent.
+pub type RetainedCommit = Pin<Box<dyn Future<Output = Result<(), RetainError>> + Send>>;
 
 /// Gives any node access to the retained messages of the whole cluster.
 #[async_trait]
@@ -12,6 +15,13 @@ pub trait RetainedStore: Send + Sync + 'static {
     /// Stores the message under its topic, or clears the topic if the payload is empty. Returns once a quorum has
     /// committed the change. This node's messages to one topic are applied in call order. `publisher` is a client id.
     async fn store_message(&self, message: Arc<Message>, publisher: &str) -> Result<(), RetainError>;
+
+    /// Like [`Self::store_message`], but may return once the change is queued, and waits while the queue is full. The
+    /// caller sets both timeouts.
+    async fn submit(&self, message: Arc<Message>, publisher: &str) -> Result<RetainedCommit, RetainError> {
+        self.store_message(message, publisher).await?;
+        Ok(Box::pin(ready(Ok(()))))
+    }
 
     /// Like [`Self::store_message`], but changes nothing and returns false if the topic may have changed since
     /// `version`. That always holds for a store without versions.

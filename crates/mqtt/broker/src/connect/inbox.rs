@@ -201,6 +201,7 @@ impl InboxAttacher {
         let catch_up = &self.feed_catch_up;
         if open.has_filter_without_pattern && !catch_up.covers_all_routes() && catch_up.is_needed() {
             catch_up.clone().run(CATCH_UP_TIMEOUT).await;
+            self.retained.peer_flush.include_unread();
         }
         // Read the queued messages now, so that they follow the CONNACK immediately.
         match has_messages {

@@ -268,7 +268,8 @@ impl Connector {
         let claimed_at = self.lease.now();
         let granted = self.claim(&client_id, || self.claim_details(&request, &account, peer)).await;
         let granted = granted.map_err(refusal_for_claim_error)?;
-        let previous_wills = self.wills.previous_wills(&client_id, &granted, request.will.as_ref());
+        let previous_wills =
+            self.wills.previous_wills(&client_id, &granted, request.will.as_ref(), request.session_expiry_s > 0);
         let (own_will, discard) = (OwnWill::of(&request), will_discarding_reason(&request));
         drop(request);
         if granted.displaced.is_some() {

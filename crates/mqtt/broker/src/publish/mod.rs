@@ -4,7 +4,7 @@
 //! 2. Enrich it by the enhancement rules, and evaluate the rules that feed sinks.
 //! 3. Under the queue policy `reject`, check that it fits into all queues.
 //! 4. Wait until this node knows the routes of the inbox groups.
-//! 5. Retain the message, and send a point-to-point message to its client.
+//! 5. Retain the message (`retain.rs`), and send a point-to-point message to its client.
 //! 6. Route it to the spools, the inbox groups, this node's sessions and the other nodes. If a pattern route matches,
 //!    locate the client that the topic names first (`unrouted.rs`).
 //! 7. Acknowledge it once all of them have it, if this node still holds its lease.
@@ -21,6 +21,7 @@ mod permission_cache;
 pub(crate) mod point_to_point;
 pub(crate) mod rate_wait;
 pub(crate) mod republish;
+mod retain;
 mod route;
 mod sender_texts;
 pub(crate) mod slow_subscribers;
@@ -53,6 +54,7 @@ use crate::{
         permission_cache::PermissionCache,
         point_to_point::PointToPoint,
         rate_wait::retry_delay_ms,
+        retain::RetainedPublish,
     },
     resources::Resources,
     retained::Retained,
@@ -275,6 +277,7 @@ impl Publisher {
         }
         let (this, from, message) = (self.clone(), from.clone(), message.clone());
         PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+            this.wait_for_earlier(&from).await;
             match this.queue_check.is_any_full(from.client_id(), &message).await {
                 Some(false) => this.dispatch(&from, &message, acknowledged),
                 Some(true) => {
@@ -316,16 +319,32 @@ impl Publisher {
         acknowledged: bool,
     ) -> PublishProgress {
         let must_retain = message.retain && from.republished().is_none();
-        if target_client(&message.topic).is_some() || (must_retain && acknowledged) {
+        if target_client(&message.topic).is_some() || (must_retain && acknowledged && self.pauses_for_commit(from)) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 this.commit_then_route(&from, &message).await
             })));
         }
         if must_retain {
-            self.retained.store_in_background(message, from.client_id());
+            return RetainedPublish::new(self, from, message).start(acknowledged);
         }
         self.route(from, message)
+    }
+
+    /// Returns true if the publisher's next step depends on this message: a source repeats it, the policy `reject`
+    /// counts it, and an inbox must record its packet identifier before a DISCONNECT.
+    fn pauses_for_commit<O: Origin>(&self, from: &O) -> bool {
+        from.connection().is_none()
+            || self.config.queue_policy == QueuePolicy::Reject
+            || from.packet_id_to_record().is_some()
+            || Mutant::LookupBeforeRetainedCommit.is_on()
+    }
+
+    /// Waits until the earlier messages of an MQTT client are routed.
+    async fn wait_for_earlier<O: Origin>(&self, from: &O) {
+        if let Some(routed) = from.connection().and_then(|from| self.delivery.unrouted.pending(Some(&from.client_id))) {
+            routed.await;
+        }
     }
 
     /// Runs the asynchronous part of storing a retained message or sending a point-to-point message, then routes the
@@ -338,6 +357,7 @@ impl Publisher {
                 self.retained.store_message(message, from.client_id()).await.err().unwrap_or(outcome),
             );
         }
+        self.wait_for_earlier(from).await;
         // This comes first, because the caller publishes an outdated message again without the retain flag.
         let delayed = from.retained_version().filter(|_| message.retain);
         if let Some(version) = delayed
@@ -359,7 +379,8 @@ impl Publisher {
         if message.retain
             && from.republished().is_none()
             && delayed.is_none()
-            && let Err(verdict) = self.retain(from, message).await
+            && let Err(failure) = self.retained.store_message(message, from.client_id()).await
+            && let Err(verdict) = self.reject_unless_unnoticed(from, message, failure)
         {
             return PublishProgress::Complete(verdict);
         }
@@ -372,13 +393,17 @@ impl Publisher {
     }
 
     /// A limit rejects the message only if its publisher learns of that. Otherwise the message is still delivered.
-    async fn retain<O: Origin>(&self, from: &O, message: &Arc<Message>) -> Result<(), PublishOutcome> {
-        let stored = self.retained.store_message(message, from.client_id()).await;
-        if stored != Err(PublishOutcome::RetainedLimit)
+    fn reject_unless_unnoticed<O: Origin>(
+        &self,
+        from: &O,
+        message: &Message,
+        failure: PublishOutcome,
+    ) -> Result<(), PublishOutcome> {
+        if failure != PublishOutcome::RetainedLimit
             || from.sees_rejection(message.qos)
             || Mutant::RetainedLimitDropsMessage.is_on()
         {
-            return stored;
+            return Err(failure);
         }
         if let Some(connection) = from.connection() {
             connection.record_finding(UndeliveredCause::NotRetained, &message.topic);

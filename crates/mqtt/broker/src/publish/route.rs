@@ -59,23 +59,31 @@ impl Publisher {
         let _routing = self.inboxes.routing.enter();
         let tagged = self.inboxes.tagger.tag(message);
         let message = tagged.as_ref().unwrap_or(message);
-        let (publisher, unrouted) = (Some(from.client_id()), &self.delivery.unrouted);
-        let (own, total) = unrouted.bytes(publisher);
-        let is_full = own > 0 && (own >= UNROUTED_BYTES_MAX || total >= UNROUTED_TOTAL_BYTES_MAX);
-        let relief = is_full.then(|| unrouted.pending(publisher)).flatten().map(|pending| pending.boxed());
-        if let Some(relief) = relief.or_else(|| self.delivery.deferral_backpressure(publisher)) {
+        if let Some(relief) = self.routing_backpressure(from.client_id()) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 relief.await;
                 this.route(&from, &message)
             })));
         }
+        let publisher = Some(from.client_id());
+        let (own, _) = self.delivery.unrouted.bytes(publisher);
         if (own == 0 || Mutant::WaitingMessagesOvertaken.is_on())
             && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher), None)
         {
             return progress;
         }
         Unrouted::new(self, from, message).route_later(own == 0)
+    }
+
+    /// Returns a future if too many of the publisher's messages are waiting.
+    #[inline]
+    pub(super) fn routing_backpressure(&self, publisher: &ClientId) -> Option<BoxFuture<'static, ()>> {
+        let (publisher, unrouted) = (Some(publisher), &self.delivery.unrouted);
+        let (own, total) = unrouted.bytes(publisher);
+        let is_full = own > 0 && (own >= UNROUTED_BYTES_MAX || total >= UNROUTED_TOTAL_BYTES_MAX);
+        let relief = is_full.then(|| unrouted.pending(publisher)).flatten().map(|pending| pending.boxed());
+        relief.or_else(|| self.delivery.deferral_backpressure(publisher))
     }
 
     /// Returns `None` if the conditions of shared subscriptions and inboxes must be evaluated first. Without `turn`, it

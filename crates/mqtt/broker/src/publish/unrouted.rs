@@ -1,4 +1,4 @@
-//! A message that must wait before it is routed: for lookups, for conditions, or for its publisher's earlier messages.
+//! A message that must wait before it is routed: for its commit, lookups, conditions or earlier messages.
 //!
 //! Its lookups start when it arrives, so those of consecutive messages overlap. Its recipients are chosen once, when all
 //! earlier messages of the publisher are routed.
@@ -50,9 +50,33 @@ impl<O: Origin> Unrouted<O> {
             false => pending.has_lookups() && self.from.connection().is_none(),
         };
         if !(is_first && caller_waits) {
-            return self.enqueue(pending);
+            let ended = pending.has_lookups().then(|| self.connection_end()).flatten();
+            return self.enqueue(async move { Ok(locate_until(pending, ended).await) });
         }
         preparing(async move { self.route(Turn { locations: pending.finish().await, is_queued: false }).await })
+    }
+
+    /// The lookups follow the commit, so that a client that subscribes after them finds the message in the store.
+    pub(super) fn route_after_commit(
+        self,
+        commit: impl Future<Output = Result<(), PublishOutcome>> + Send + 'static,
+    ) -> PublishProgress {
+        let (this, ended) = (Unrouted::new(&self.publisher, &self.from, &self.message), self.connection_end());
+        let located = async move {
+            commit.await?;
+            Ok(locate_until(this.begin_lookups(), ended).await)
+        };
+        if self.publisher.peers.pattern_matches(&self.message.topic, self.message.qos).is_empty() {
+            return self.enqueue(located);
+        }
+        // The queue polls one message at a time, so lookups overlap only in tasks.
+        let task = self.publisher.publish_tasks.spawn(located);
+        self.enqueue(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) })
+    }
+
+    /// Returns a token that is cancelled when the publisher's connection ends or is about to be taken over.
+    pub(super) fn connection_end(&self) -> Option<CancellationToken> {
+        self.from.connection().map(|from| from.lookup_waits.lock().get_or_insert_default().clone())
     }
 
     fn begin_lookups(&self) -> PendingLocations {
@@ -60,17 +84,21 @@ impl<O: Origin> Unrouted<O> {
     }
 
     /// Routes the message in the background, so that the publisher's connection is still read.
-    fn enqueue(self, pending: PendingLocations) -> PublishProgress {
+    fn enqueue(
+        self,
+        ready: impl Future<Output = Result<Locations, PublishOutcome>> + Send + 'static,
+    ) -> PublishProgress {
         let (unrouted, (dispatched, progress)) = (self.publisher.delivery.unrouted.clone(), oneshot::channel());
         let (client_id, bytes) = (self.from.client_id().clone(), counted_bytes(&self.message) as usize);
-        let connection = self.from.connection().filter(|_| pending.has_lookups());
-        let ended = connection.map(|from| from.lookup_waits.lock().get_or_insert_default().clone());
         unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {
-            let turn = Turn { locations: locate_until(pending, ended).await, is_queued: true };
+            let ready = ready.await;
             if self.follows_abandoned_message() {
                 return;
             }
-            let mut progress = self.route(turn).await;
+            let mut progress = match ready {
+                Ok(locations) => self.route(Turn { locations, is_queued: true }).await,
+                Err(outcome) => PublishProgress::Complete(outcome),
+            };
             while let PublishProgress::Preparing(step) = progress {
                 progress = step.await;
             }
@@ -148,7 +176,7 @@ impl<O: Origin> Unrouted<O> {
 
     /// Returns false if the queued message must keep waiting, because its retry would follow later messages. That wait
     /// ends with the publisher's connection or this node's lease.
-    fn try_abandon(&self) -> bool {
+    pub(super) fn try_abandon(&self) -> bool {
         let Some(connection) = self.from.connection() else {
             return !self.from.is_source() || !self.publisher.lease.may_serve(self.from.incarnation());
         };

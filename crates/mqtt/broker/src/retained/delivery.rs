@@ -69,7 +69,7 @@ pub(crate) struct RetainedRequest {
     /// The position at which the next page starts.
     pub(super) next: RetainedPosition,
     candidates: Candidates,
-    /// Set if the other nodes must commit their retained messages first, in a round after this one.
+    /// Set if the other nodes must commit their retained wills first, in a round after this one.
     flush_after: Option<u64>,
     /// The number of the SUBSCRIBE, after which live messages supersede retained ones.
     subscribe: u64,
@@ -160,7 +160,7 @@ impl Retained {
     }
 
     fn schedule_request(&self, scheduler: &mut Scheduler, mut request: Box<RetainedRequest>) {
-        request.flush_after = self.peer_flush.prepare(&request.connection.client_id, &request.filter);
+        request.flush_after = self.peer_flush.prepare(&request.filter);
         match scheduler.waiting_by_connection.get_mut(&request.connection.number) {
             Some(behind) if behind.len() >= REQUESTS_PER_CONNECTION_MAX => {
                 self.metrics.record_dropped(DropReason::RetainedUnavailable);

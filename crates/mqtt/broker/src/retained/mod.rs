@@ -24,11 +24,12 @@ use crate::{
     system_topics::SystemTopics,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{LeaseGate, LossReason, RetainError, RetainedPosition, RetainedStore};
+use rollcall_contracts::{LeaseGate, LossReason, RetainError, RetainedCommit, RetainedPosition, RetainedStore};
 use rollcall_session::{PublishOutcome, RequestedSubscription};
 use rollcall_types::{ClientId, Message, QoS, RetainedVersion, split_shared};
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, mpsc};
+use tokio_util::task::TaskTracker;
 
 /// Maximum number of subscriptions that wait for retained messages. Further requests are dropped and counted.
 const REQUESTS_MAX: usize = 262_144;
@@ -44,6 +45,8 @@ pub struct Retained {
     system_topics: Arc<SystemTopics>,
     store: Option<Arc<dyn RetainedStore>>,
     pub(crate) peer_flush: PeerFlush,
+    /// The store's queues bound these tasks, and end them with the incarnation. A drain does not wait for them.
+    late_commits: TaskTracker,
     /// Limits the number of subscriptions that wait for retained messages. Each holds one permit.
     permits: Arc<Semaphore>,
     command_sender: mpsc::Sender<SchedulerCommand>,
@@ -68,6 +71,7 @@ impl Retained {
             system_topics: system_topics.clone(),
             store: retained_store,
             peer_flush: PeerFlush::new(resources),
+            late_commits: TaskTracker::new(),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             command_sender,
             command_receiver: Mutex::new(Some(waiting)),
@@ -99,14 +103,28 @@ impl Retained {
         if is_stored { Ok(()) } else { Err(PublishOutcome::RetainedLimit) }
     }
 
-    fn record_failure(&self, error: RetainError) -> PublishOutcome {
+    /// Queues a retained message for the store. The caller sets the timeouts and records a failure.
+    pub(crate) async fn submit(
+        &self,
+        message: &Arc<Message>,
+        publisher: &ClientId,
+    ) -> Result<RetainedCommit, RetainError> {
+        let Some(store) = self.store.as_ref() else { return Ok(Box::pin(std::future::ready(Ok(())))) };
+        store.submit(message.clone(), publisher.as_str()).await
+    }
+
+    /// Keeps a submitted change queued, although its publisher no longer waits.
+    pub(crate) fn commit_in_background(&self, commit: RetainedCommit) {
+        self.late_commits.spawn(commit);
+    }
+
+    pub(crate) fn record_failure(&self, error: RetainError) -> PublishOutcome {
         let (reason, verdict) = classify_error(error);
         self.metrics.record_dropped(reason);
         verdict
     }
 
-    /// Stores a retained message without waiting for the commit, for a publish that is not acknowledged.
-    /// Returns false if it was not queued.
+    /// Stores a retained message without waiting for the commit. Returns false if it was not queued.
     pub(crate) fn store_in_background(&self, message: &Arc<Message>, publisher: &ClientId) -> bool {
         if let Some(store) = self.store.as_ref()
             && let Err(error) = store.store_in_background(message.clone(), publisher.as_str())

@@ -5,6 +5,7 @@ use crate::{
     connection::Connection,
     subscribe::{SubscribeHandler, request::SubscribeRequest},
     subscriptions::both,
+    wills::new_routes::PendingRoutes,
 };
 use rollcall_contracts::RoutePropagation;
 use rollcall_session::{ReasonCode, SubscribeResult};
@@ -30,6 +31,19 @@ pub enum SubscribeProgress {
 pub struct PendingSubscribeResults(pub(super) Pin<Box<dyn Future<Output = Vec<SubscribeResult>> + Send>>);
 
 impl SubscribeProgress {
+    /// Drops `routes` when the results are available.
+    pub(super) fn holding(self, routes: Option<PendingRoutes>) -> Self {
+        match (self, routes) {
+            (SubscribeProgress::Later(results), Some(routes)) => {
+                SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
+                    let _routes = routes;
+                    results.await
+                })))
+            }
+            (progress, _) => progress,
+        }
+    }
+
     pub(super) async fn results(self) -> Vec<SubscribeResult> {
         match self {
             SubscribeProgress::Now(results) => results,

@@ -15,6 +15,7 @@ use crate::{
     access::AccessEnforcer,
     config::BrokerConfig,
     connection::Connection,
+    delivery::publisher_queues::PublisherQueues,
     diagnostics::{
         denials::{Denial, Requester},
         refusals::RefusalLog,
@@ -39,13 +40,13 @@ use crate::{
     subscriptions::{
         AddSubscriptionError, AddedSubscription, GrantedSubscription, PathChange, SubscriptionLimits, Subscriptions,
     },
-    wills::{catch_up::FeedCatchUp, inbox_catch_up::InboxCatchUp},
+    wills::new_routes::{NewRoutes, PendingRoutes},
 };
 use rollcall_contracts::{
     Admission, CapacityLimit, LeaseGate, PresenceStore, RateLimitedPacket, RefusedAction, SubscriptionChange,
 };
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
-use rollcall_types::{IdPattern, Subscription, formats};
+use rollcall_types::{Subscription, formats};
 use std::{num::NonZeroU32, sync::Arc};
 use tokio_util::task::TaskTracker;
 
@@ -72,8 +73,8 @@ pub struct SubscribeHandler {
     sessions: Arc<Sessions>,
     access: Arc<AccessEnforcer>,
     share_cleanup: Arc<ShareCleanup>,
-    feed_catch_up: Arc<FeedCatchUp>,
-    inbox_catch_up: Arc<InboxCatchUp>,
+    new_routes: Arc<NewRoutes>,
+    unrouted: Arc<PublisherQueues>,
     refusals: Arc<RefusalLog>,
     filter_warnings: FilterWarnings,
     /// Queues the MQTT 3 clients whose UNSUBSCRIBE waits for quota.
@@ -91,7 +92,8 @@ impl SubscribeHandler {
         sessions: &Arc<Sessions>,
         access: &Arc<AccessEnforcer>,
         share_cleanup: &Arc<ShareCleanup>,
-        feed_catch_up: &Arc<FeedCatchUp>,
+        new_routes: &Arc<NewRoutes>,
+        unrouted: &Arc<PublisherQueues>,
     ) -> Arc<Self> {
         Arc::new(SubscribeHandler {
             config: resources.config.clone(),
@@ -108,8 +110,8 @@ impl SubscribeHandler {
             sessions: sessions.clone(),
             access: access.clone(),
             share_cleanup: share_cleanup.clone(),
-            feed_catch_up: feed_catch_up.clone(),
-            inbox_catch_up: InboxCatchUp::new(resources, inboxes),
+            new_routes: new_routes.clone(),
+            unrouted: unrouted.clone(),
             refusals: resources.refusals.clone(),
             filter_warnings: FilterWarnings::default(),
             rate_waiters: tokio::sync::Mutex::default(),
@@ -197,29 +199,28 @@ impl SubscribeHandler {
         let path_change = self.prepare_path_change(&connection.session, changes);
         let steps: Vec<_> =
             self.prepare_condition_change(connection, &requests).into_iter().chain(path_change).collect();
-        let must_catch_up =
-            self.feed_catch_up.is_needed() && requests.iter().any(|one| self.may_match_old_will(connection, one));
-        let inbox_catch_up = connection.session.inbox.as_ref().and_then(|link| {
-            let accepted = requests.iter().filter(|one| one.refusal.is_none()).map(|one| &one.subscription);
-            let is_allowed = |one: &Subscription| self.refusal_code(connection, one).is_none();
-            self.inbox_catch_up.prepare(link.group.id, &connection.client_id, accepted, is_allowed)
-        });
-        if joined.is_empty() && steps.is_empty() && !must_catch_up && inbox_catch_up.is_none() {
-            return self.add_subscriptions(connection, user, &requests);
+        let inbox = connection.session.inbox.as_ref().map(|link| link.group.id);
+        let accepted = requests.iter().filter(|one| one.refusal.is_none()).map(|one| &one.subscription);
+        let is_allowed = |one: &Subscription| self.refusal_code(connection, one).is_none();
+        let mut routes = self.new_routes.begin(&connection.client_id, inbox, accepted, is_allowed);
+        // The client must get its own earlier message from the store, with the retain flag.
+        let published = self.unrouted.pending(Some(&connection.client_id));
+        let must_wait = published.is_some() || routes.as_ref().is_some_and(PendingRoutes::must_catch_up);
+        if joined.is_empty() && steps.is_empty() && !must_wait {
+            return self.add_subscriptions(connection, user, &requests).holding(routes);
         }
         let (this, connection, user) = (self.clone(), connection.clone(), user.to_vec());
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
             if !joined.is_empty() {
                 this.share_cleanup.wait_until_done(&connection, &joined).await;
             }
-            if must_catch_up && !this.feed_catch_up.clone().run(this.inboxes.change_timeout()).await {
-                tracing::warn!("refused a SUBSCRIBE because this node lags behind a partition's feed");
-                return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
+            if let Some(published) = published {
+                let _ = tokio::time::timeout(this.inboxes.change_timeout(), published).await;
             }
-            if let Some(catch_up) = inbox_catch_up
-                && !catch_up.await
+            if let Some(routes) = &mut routes
+                && let Err(cause) = routes.catch_up().await
             {
-                tracing::warn!("refused a SUBSCRIBE because its inbox group is unavailable or lags behind a feed");
+                tracing::warn!("refused a SUBSCRIBE because {cause}");
                 return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
             }
             for step in steps {
@@ -228,19 +229,8 @@ impl SubscribeHandler {
                     return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
                 }
             }
-            this.add_subscriptions(&connection, &user, &requests).results().await
+            this.add_subscriptions(&connection, &user, &requests).holding(routes).results().await
         })))
-    }
-
-    /// Returns true if the request adds a route for other clients' wills. A reconnect already waits for the
-    /// announcers of a pattern, so a device's SUBSCRIBE normally does not involve every partition.
-    fn may_match_old_will(&self, connection: &Connection, request: &SubscribeRequest) -> bool {
-        let filter = &request.subscription.filter;
-        let pattern = IdPattern::of(connection.client_id.as_str(), filter);
-        let routes = self.subscriptions.route_announcer();
-        let is_covered = routes.is_some_and(|routes| routes.is_acknowledged(filter, pattern.as_ref()))
-            && (pattern.is_some() || self.feed_catch_up.covers_all_routes());
-        request.refusal.is_none() && !filter.starts_with('$') && !is_covered
     }
 
     /// Returns the result that rejects the condition, if any.

@@ -49,8 +49,9 @@ impl SubscribeHandler {
                 .map_err(|_| ControlError::Unavailable { may_have_happened: false })?;
         }
         let group = log.group_of(&session.client_id);
-        if let Some(catch_up) = self.inbox_catch_up.prepare(group, &session.client_id, [subscription], |_| true)
-            && !catch_up.await
+        let mut routes = self.new_routes.begin(&session.client_id, Some(group), [subscription], |_| true);
+        if let Some(routes) = &mut routes
+            && routes.catch_up().await.is_err()
         {
             return Err(ControlError::Unavailable { may_have_happened: false });
         }

@@ -4,7 +4,6 @@
 pub(crate) mod matching;
 pub(crate) mod options;
 pub(crate) mod overlap;
-pub(crate) mod own_filter;
 mod routes;
 pub(crate) mod shared;
 mod statistics;

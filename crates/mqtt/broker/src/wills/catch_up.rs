@@ -33,7 +33,8 @@ pub(crate) struct FeedCatchUp {
     subscriptions: Arc<Subscriptions>,
     progress: Arc<WillProgress>,
     rounds: Rounds<()>,
-    /// The value of [`Subscriptions::route_imports`] at the start of the last completed round.
+    early_routes: AtomicU64,
+    /// The value of [`Self::imports`] at the start of the last completed round.
     covered_imports: AtomicU64,
 }
 
@@ -46,6 +47,7 @@ impl FeedCatchUp {
             subscriptions: resources.subscriptions.clone(),
             progress,
             rounds: Rounds::default(),
+            early_routes: AtomicU64::new(0),
             covered_imports: AtomicU64::new(0),
         }
     }
@@ -56,9 +58,18 @@ impl FeedCatchUp {
             && !Mutant::SubscribesBehindFeed.is_on()
     }
 
-    /// Returns false if a resumed session has added a route since the last round.
+    pub(super) fn record_early_routes(&self, are_new: bool) {
+        self.early_routes.fetch_add(are_new.into(), Ordering::SeqCst);
+    }
+
+    /// Counts the routes that were added without a round: by a resumed session, or ahead of their subscription.
+    fn imports(&self) -> u64 {
+        self.subscriptions.route_imports() + self.early_routes.load(Ordering::SeqCst)
+    }
+
+    /// Returns false if such a route was added since the last round.
     pub(crate) fn covers_all_routes(&self) -> bool {
-        self.covered_imports.load(Ordering::SeqCst) == self.subscriptions.route_imports()
+        self.covered_imports.load(Ordering::SeqCst) == self.imports()
     }
 
     /// Waits until this node has read the wills that were due before the call. Returns false on timeout.
@@ -68,7 +79,7 @@ impl FeedCatchUp {
     }
 
     async fn read_all(&self) {
-        let imports = self.subscriptions.route_imports();
+        let imports = self.imports();
         let reads: Vec<_> = (0..self.store.partition_count()).map(|id| self.read_to_end(PartitionId(id))).collect();
         join_all(reads).await;
         self.covered_imports.store(imports, Ordering::SeqCst);

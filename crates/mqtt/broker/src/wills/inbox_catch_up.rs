@@ -3,61 +3,56 @@
 //! A reconnect does not wait for a group without a matching subscription. If that group lags behind the feed, or its
 //! next leader reads the will again, the new subscriber would receive "online" and then the older will.
 
-use crate::{
-    inboxes::Inboxes, resources::Resources, rounds::Rounds, subscriptions::own_filter::is_own_filter,
-    wills::pending::IngestOffsets,
-};
-use futures_util::future::BoxFuture;
-use rollcall_contracts::{
-    PeerPublisher, PresenceStore, UningestedWill, WillRecipients, filter_matches, mutants::Mutant,
-};
+use crate::{inboxes::Inboxes, resources::Resources, rounds::Rounds, wills::pending::IngestOffsets};
+use rollcall_contracts::{PeerPublisher, PresenceStore, UningestedWill, WillRecipients, filter_matches};
 use rollcall_types::{ClientId, InboxGroup, QoS, Subscription};
-use std::{collections::BTreeMap, sync::Arc};
-use tokio::time::{sleep, timeout};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+use tokio::time::sleep;
 
-type Lookups = Rounds<Arc<[UningestedWill]>>;
+#[derive(Default)]
+struct Lookups {
+    rounds: Rounds<Arc<[UningestedWill]>>,
+    /// The generation in which a lookup last found no will.
+    empty_in: AtomicU64,
+}
 
-pub(crate) struct InboxCatchUp {
+pub(super) struct InboxCatchUp {
     store: Arc<dyn PresenceStore>,
     peers: Arc<dyn PeerPublisher>,
     inboxes: Arc<Inboxes>,
     ingested: IngestOffsets,
-    rounds: parking_lot::Mutex<BTreeMap<InboxGroup, Arc<Lookups>>>,
+    /// Advances whenever this node may have passed a will.
+    generation: AtomicU64,
+    lookups: parking_lot::Mutex<BTreeMap<InboxGroup, Arc<Lookups>>>,
 }
 
 impl InboxCatchUp {
-    pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Arc<Self> {
-        Arc::new(InboxCatchUp {
+    pub(super) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Self {
+        InboxCatchUp {
             store: resources.store.clone(),
             peers: resources.peers.clone(),
             inboxes: inboxes.clone(),
             ingested: IngestOffsets::default(),
-            rounds: parking_lot::Mutex::default(),
-        })
+            generation: AtomicU64::new(1),
+            lookups: parking_lot::Mutex::default(),
+        }
     }
 
-    /// Returns a future if one of these subscriptions could receive an old will. Its result is false on timeout.
-    pub(crate) fn prepare<'a>(
-        self: &Arc<Self>,
-        group: InboxGroup,
-        client_id: &ClientId,
-        subscriptions: impl IntoIterator<Item = &'a Subscription>,
-        is_allowed: impl Fn(&Subscription) -> bool,
-    ) -> Option<BoxFuture<'static, bool>> {
-        if self.store.partition_count() == 0 || Mutant::SubscribesBehindFeed.is_on() {
-            return None;
-        }
-        let filters: Vec<String> = subscriptions
-            .into_iter()
-            .filter(|one| may_queue_foreign_will(client_id, one) && !self.is_awaited(group, client_id, &one.filter))
-            .filter(|one| is_allowed(one))
-            .map(|one| one.filter.clone())
-            .collect();
-        if filters.is_empty() {
-            return None;
-        }
-        let this = self.clone();
-        Some(Box::pin(async move { timeout(this.inboxes.change_timeout(), this.wait(group, &filters)).await.is_ok() }))
+    pub(super) fn outdate_lookups(&self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Returns true if the subscription could receive an old will from the group.
+    pub(super) fn is_needed(&self, group: InboxGroup, client_id: &ClientId, subscription: &Subscription) -> bool {
+        subscription.qos > QoS::AtMostOnce
+            && self.store.partition_count() > 0
+            && !self.is_awaited(group, client_id, &subscription.filter)
     }
 
     /// Returns true if the group's routes cover the filter, so that reconnects already wait for the group.
@@ -72,9 +67,13 @@ impl InboxCatchUp {
     }
 
     /// The caller sets the timeout.
-    async fn wait(&self, group: InboxGroup, filters: &[String]) {
+    pub(super) async fn wait(&self, group: InboxGroup, filters: &[String]) {
         let Some(log) = self.inboxes.bootstrapped_log() else { return };
-        let rounds = Arc::clone(self.rounds.lock().entry(group).or_default());
+        let lookups = Arc::clone(self.lookups.lock().entry(group).or_default());
+        let (Lookups { rounds, empty_in }, generation) = (&*lookups, self.generation.load(Ordering::SeqCst));
+        if empty_in.load(Ordering::SeqCst) == generation {
+            return;
+        }
         let lookup = async {
             loop {
                 match log.uningested_wills(group).await {
@@ -84,14 +83,13 @@ impl InboxCatchUp {
             }
         };
         let wills = rounds.after(rounds.latest(), lookup).await;
+        if wills.is_empty() {
+            empty_in.fetch_max(generation, Ordering::SeqCst);
+        }
         for will in wills.iter() {
             if filters.iter().any(|filter| filter_matches(filter, &will.topic)) {
                 self.ingested.wait_for(log.as_ref(), group, will.partition, will.position).await;
             }
         }
     }
-}
-
-fn may_queue_foreign_will(client_id: &ClientId, Subscription { filter, qos, .. }: &Subscription) -> bool {
-    *qos > QoS::AtMostOnce && !filter.starts_with('$') && !is_own_filter(client_id, filter)
 }

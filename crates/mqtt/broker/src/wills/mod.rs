@@ -16,7 +16,8 @@ pub(crate) mod catch_up;
 pub(crate) mod failover;
 mod guard;
 mod in_flight;
-pub(crate) mod inbox_catch_up;
+mod inbox_catch_up;
+pub(crate) mod new_routes;
 pub(crate) mod pending;
 pub(crate) mod permission;
 pub(crate) mod progress;
@@ -47,6 +48,7 @@ use crate::{
         catch_up::FeedCatchUp,
         failover::{DispatchGuard, WillFailover},
         in_flight::InFlightWills,
+        new_routes::NewRoutes,
         pending::{IngestOffsets, PendingWills},
         progress::WillProgress,
         takeover::AwaitedReports,
@@ -107,6 +109,7 @@ pub struct Wills {
     progress: Arc<WillProgress>,
     scale_out: Arc<ScaleOut>,
     pub(crate) catch_up: Arc<FeedCatchUp>,
+    pub(crate) new_routes: Arc<NewRoutes>,
     pub(crate) failover: Arc<WillFailover>,
 }
 
@@ -122,6 +125,7 @@ impl Wills {
     ) -> Arc<Self> {
         let (store, scale_out) = (&resources.store, &resources.scale_out);
         let progress = Arc::new(WillProgress::new(resources.peer_client.clone(), store.clone()));
+        let (in_flight, catch_up) = (InFlightWills::default(), Arc::new(FeedCatchUp::new(resources, progress.clone())));
         Arc::new(Wills {
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
@@ -139,13 +143,14 @@ impl Wills {
             retained: retained.clone(),
             publisher: publisher.clone(),
             evaluator: resources.evaluator.clone(),
-            in_flight: InFlightWills::default(),
+            new_routes: NewRoutes::new(resources, inboxes, retained, &in_flight, &catch_up),
+            in_flight,
             awaited_reports: Arc::default(),
             unretained: AtomicU64::new(0),
             ingested: IngestOffsets::default(),
             remote_takeovers: PendingWills::default(),
             pending: PendingWills::default(),
-            catch_up: Arc::new(FeedCatchUp::new(resources, progress.clone())),
+            catch_up,
             failover: Arc::new(WillFailover::new(resources)),
             progress,
             scale_out: scale_out.clone(),

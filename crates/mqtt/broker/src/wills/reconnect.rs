@@ -54,7 +54,7 @@ struct ReportedWills {
     partition: PartitionId,
     history: Arc<ClaimHistory>,
     guard: Option<Arc<FlushGuard>>,
-    resumes_session: bool,
+    may_have_inbox: bool,
 }
 
 impl PreviousWills {
@@ -70,14 +70,15 @@ impl Wills {
         client_id: &ClientId,
         granted: &ClaimGranted,
         own_will: Option<&Will>,
+        is_persistent: bool,
     ) -> PreviousWills {
         let history = granted.history.clone().filter(|_| self.scale_out.has_filtered_feeds());
         let reported = history.and_then(|history| {
             let history = if Mutant::ReportedWillsIgnored.is_on() { Arc::default() } else { history };
             let partition = self.store.local_claim_info(client_id, granted.epoch)?.partition;
             let guard = FlushGuard::new(&self.progress, client_id, partition, &history);
-            let resumes_session = granted.session != Some(granted.epoch);
-            Some(ReportedWills { partition, history, guard, resumes_session })
+            let may_have_inbox = is_persistent || granted.session != Some(granted.epoch);
+            Some(ReportedWills { partition, history, guard, may_have_inbox })
         });
         PreviousWills {
             client_id: client_id.clone(),
@@ -96,6 +97,7 @@ impl Wills {
         if will.retain {
             self.retained.peer_flush.record_will(partition, entry.position);
         }
+        self.new_routes.record_will(&entry.client_id, &will.topic);
         self.record_in(&self.pending, partition, entry, will);
     }
 
@@ -121,7 +123,11 @@ impl Wills {
         let through = FeedPosition { ordinal: through.ordinal.min(u32::MAX - 1), ..through };
         self.progress.record_due(partition, through);
         self.pending.record_untracked(partition, through);
-        self.retained.peer_flush.record_will(partition, through);
+        self.retained.peer_flush.record_unread(partition, through);
+        if !self.catch_up.is_needed() {
+            self.retained.peer_flush.include_unread();
+        }
+        self.new_routes.record_unread();
     }
 
     /// Records that this node has delivered every due will before this position. Never blocks.
@@ -257,14 +263,12 @@ impl Wills {
     async fn wait_for_reported(&self, client_id: &ClientId, reported: &ReportedWills, will: &PreviousWill) {
         let (partition, position) = (reported.partition, will.position);
         let nodes = self.nodes_to_flush(client_id, partition, will);
-        let in_inboxes = async {
-            if will.publisher.is_none() {
-                let due = DueWill { partition, position, topic: will.topic.as_str().into(), qos: will.qos };
-                self.wait_for_inboxes(client_id, &due, reported.resumes_session).await;
-            }
-        };
         let on_peers = self.progress.wait_for_nodes(&nodes, (partition, position), client_id, &will.topic);
-        tokio::join!(self.progress.wait_for_local(partition, position), on_peers, in_inboxes);
+        tokio::join!(self.progress.wait_for_local(partition, position), on_peers);
+        if will.publisher.is_none() {
+            let due = DueWill { partition, position, topic: will.topic.as_str().into(), qos: will.qos };
+            self.wait_for_inboxes(client_id, &due, reported.may_have_inbox).await;
+        }
         if let Some(guard) = &reported.guard {
             guard.record_flushed(&nodes, position);
         }
@@ -299,7 +303,8 @@ impl Wills {
 
     pub(super) async fn wait_on_all_nodes(&self, client_id: &ClientId, will: &DueWill) {
         self.progress.wait_for_local(will.partition, will.position).await;
-        tokio::join!(self.progress.wait_for_peers(client_id, will), self.wait_for_inboxes(client_id, will, true));
+        self.progress.wait_for_peers(client_id, will).await;
+        self.wait_for_inboxes(client_id, will, true).await;
         self.failover.wait_for_client(client_id).await;
         self.in_flight.wait_for(client_id).await;
         self.send_marker_to_members(client_id, &will.topic, will.qos).await;
@@ -324,7 +329,8 @@ impl Wills {
         }
         let due = self.pending.latest_possible(client_id, assumed.as_ref());
         if let Some(will) = &due {
-            tokio::join!(self.progress.wait_for_peers(client_id, will), self.wait_for_inboxes(client_id, will, true));
+            self.progress.wait_for_peers(client_id, will).await;
+            self.wait_for_inboxes(client_id, will, true).await;
         }
         self.failover.wait_for_client(client_id).await;
         self.in_flight.wait_for(client_id).await;
@@ -334,8 +340,10 @@ impl Wills {
         }
     }
 
-    async fn wait_for_inboxes(&self, client_id: &ClientId, will: &DueWill, may_resume: bool) {
+    /// Call it after the other nodes have confirmed the will, because a SUBSCRIBE there may add a group until then.
+    async fn wait_for_inboxes(&self, client_id: &ClientId, will: &DueWill, may_have_inbox: bool) {
         let Some(log) = self.inboxes.bootstrapped_log().filter(|_| will.qos > QoS::AtMostOnce) else { return };
+        self.in_flight.wait_for(client_id).await;
         // A node that has just started does not know yet which groups have subscribers.
         while let Some(known) = self.peers.inbox_routes_pending()
             && !known.await
@@ -344,8 +352,8 @@ impl Wills {
         }
         let WillRecipients { mut inboxes, pattern_inboxes, .. } = self.peers.will_recipients(&will.topic, client_id);
         for (subscriber, announcers) in pattern_inboxes {
-            // A new session has no subscription yet, and a group without a subscriber commits its offset late.
-            if subscriber == *client_id && !may_resume {
+            // A group without a subscriber commits its offset late.
+            if subscriber == *client_id && !may_have_inbox {
                 continue;
             }
             inboxes.extend(announcers.into_iter().find(|group| *group == log.group_of(&subscriber)));

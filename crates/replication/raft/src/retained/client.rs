@@ -3,7 +3,7 @@
 
 use crate::{
     clock::wall_clock,
-    config::OPERATION_BYTES_MAX,
+    config::{OPERATION_BYTES_MAX, RETAINED_WAITING_MAX},
     groups::Groups,
     reads::reader::Reader,
     retained::{
@@ -18,12 +18,14 @@ use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use rollcall_contracts::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
+use rollcall_contracts::{
+    RetainError, RetainedCommit, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore,
+};
 use rollcall_inbox::Fill;
 use rollcall_retained::{RetainedCursor, RetainedListing, RetainedOperation, RetainedOutcome, TopicSelection};
 use rollcall_types::{GroupId, Message, Owner, PartitionId, RetainedVersion, formats, partition_of};
 use std::{sync::Arc, time::Duration};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long a subscription waits for a probe before it reads every partition instead.
@@ -45,6 +47,8 @@ pub struct RetainedClient {
 /// The queues of the incarnation that currently serves clients.
 struct ServingTerm {
     queues: Vec<(mpsc::Sender<QueuedRetained>, Arc<PendingChanges>)>,
+    /// For each partition, the space in its queue that [`RetainedStore::submit`] may use.
+    permits: Vec<Arc<Semaphore>>,
     probes: ProbeQueue,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -61,7 +65,7 @@ impl RetainedClient {
     pub fn start_serving(&self, source: Owner) {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let queues = (0..self.groups.topology().partitions)
+        let queues: Vec<_> = (0..self.groups.topology().partitions)
             .map(|p| {
                 let groups = Arc::clone(&self.groups);
                 let queue = RetainedQueue { partition: PartitionId(p), source, groups, stop: stop.clone() };
@@ -70,15 +74,17 @@ impl RetainedClient {
                 (sender, Arc::default())
             })
             .collect();
+        let permits = queues.iter().map(|_| Arc::new(Semaphore::new(RETAINED_WAITING_MAX))).collect();
         let (probes, run) = self.prober.clone().open();
         tasks.spawn(stop.clone().run_until_cancelled_owned(run));
         tasks.close();
-        self.serving.store(Some(Arc::new(ServingTerm { queues, probes, stop, tasks })));
+        self.serving.store(Some(Arc::new(ServingTerm { queues, permits, probes, stop, tasks })));
     }
 
     /// Stops the incarnation's queues. Queued changes fail, and changes in flight have an unknown outcome.
     pub async fn stop_serving(&self) {
         if let Some(serving) = self.serving.swap(None) {
+            serving.permits.iter().for_each(|permits| permits.close());
             serving.stop.cancel();
             serving.tasks.wait().await;
         }
@@ -104,7 +110,7 @@ impl RetainedClient {
         operation: RetainedOperation,
     ) -> Result<RetainedOutcome, RetainError> {
         let (reply, answer) = oneshot::channel();
-        self.enqueue(partition, operation, Some(reply))?;
+        self.enqueue(partition, operation, Some(reply), None)?;
         match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(RetainError::NotServing),
@@ -117,15 +123,15 @@ impl RetainedClient {
         partition: PartitionId,
         operation: RetainedOperation,
         reply: Option<oneshot::Sender<Result<RetainedOutcome, RetainError>>>,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> Result<(), RetainError> {
         let serving = self.serving.load();
         let serving = serving.as_ref().ok_or(RetainError::NotServing)?;
         let (queue, turns) = serving.queues.get(usize::from(partition.0)).ok_or(RetainError::NotServing)?;
-        queue.try_send(QueuedRetained { operation, reply, pending_guard: Some(turns.register()) }).map_err(|refused| {
-            match refused {
-                mpsc::error::TrySendError::Full(_) => RetainError::Busy,
-                mpsc::error::TrySendError::Closed(_) => RetainError::NotServing,
-            }
+        let change = QueuedRetained { operation, reply, pending_guard: Some(turns.register()), _permit: permit };
+        queue.try_send(change).map_err(|refused| match refused {
+            mpsc::error::TrySendError::Full(_) => RetainError::Busy,
+            mpsc::error::TrySendError::Closed(_) => RetainError::NotServing,
         })
     }
 
@@ -209,6 +215,17 @@ impl RetainedStore for RetainedClient {
         Ok(())
     }
 
+    async fn submit(&self, message: Arc<Message>, publisher: &str) -> Result<RetainedCommit, RetainError> {
+        let operation = self.prepare(RetainedOperation::from_message(&message), publisher)?;
+        let partition = self.partition_of(&message.topic);
+        let permits = self.serving.load().as_ref().and_then(|term| term.permits.get(usize::from(partition.0)).cloned());
+        // The caller must be able to tell a full queue from a task that yields.
+        let permit = tokio::task::unconstrained(permits.ok_or(RetainError::NotServing)?.acquire_owned()).await;
+        let (reply, outcome) = oneshot::channel();
+        self.enqueue(partition, operation, Some(reply), Some(permit.map_err(|_| RetainError::NotServing)?))?;
+        Ok(Box::pin(async move { outcome.await.map_err(|_| RetainError::NotServing)?.map(drop) }))
+    }
+
     async fn store_delayed(
         &self,
         message: Arc<Message>,
@@ -222,7 +239,7 @@ impl RetainedStore for RetainedClient {
 
     fn store_in_background(&self, message: Arc<Message>, publisher: &str) -> Result<(), RetainError> {
         let operation = self.prepare(RetainedOperation::from_message(&message), publisher)?;
-        self.enqueue(self.partition_of(&message.topic), operation, None)
+        self.enqueue(self.partition_of(&message.topic), operation, None, None)
     }
 
     async fn list(

@@ -26,10 +26,12 @@ impl PendingChanges {
     /// Registers a newly submitted change.
     pub(crate) fn register(self: &Arc<Self>) -> PendingChangeGuard {
         let mut number = 0;
-        self.0.send_modify(|waiting| {
+        self.0.send_if_modified(|waiting| {
             number = waiting.next;
             waiting.next += 1;
             waiting.numbers.insert(number);
+            // No query waits for a later change.
+            false
         });
         PendingChangeGuard { number, changes: Arc::clone(self) }
     }

@@ -21,7 +21,7 @@ use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
 use rollcall_retained::{RetainedBatch, RetainedOperation, RetainedOutcome};
 use rollcall_types::{GroupId, NodeId, Owner, PartitionId};
 use std::{collections::VecDeque, sync::Arc};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// A queued change, with a reply channel if the caller waits for the result.
@@ -30,6 +30,7 @@ pub(crate) struct QueuedRetained {
     pub(crate) reply: Option<oneshot::Sender<Result<RetainedOutcome, RetainError>>>,
     /// Marks the change as pending. Queries for retained messages on this node wait until it is dropped.
     pub(crate) pending_guard: Option<PendingChangeGuard>,
+    pub(crate) _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// The queue of changes to retained messages for one partition.
@@ -43,7 +44,8 @@ pub(crate) struct RetainedQueue {
 impl RetainedQueue {
     /// Returns the queue's sender and a task that the caller must run.
     pub(crate) fn open(self) -> (mpsc::Sender<QueuedRetained>, impl Future<Output = ()> + Send + 'static) {
-        let (sender, queue) = mpsc::channel(RETAINED_WAITING_MAX);
+        // Publishers that can wait get permits for one half, so that they leave space for wills.
+        let (sender, queue) = mpsc::channel(2 * RETAINED_WAITING_MAX);
         (sender, self.run(queue))
     }
 
@@ -204,7 +206,9 @@ mod tests {
 
     fn waiting(count: usize, topic_bytes: usize) -> VecDeque<QueuedRetained> {
         let clear = RetainedOperation::Clear { topic: "t".repeat(topic_bytes) };
-        (0..count).map(|_| QueuedRetained { operation: clear.clone(), reply: None, pending_guard: None }).collect()
+        (0..count)
+            .map(|_| QueuedRetained { operation: clear.clone(), reply: None, pending_guard: None, _permit: None })
+            .collect()
     }
 
     #[test]

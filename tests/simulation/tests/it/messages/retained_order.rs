@@ -1,4 +1,4 @@
-//! A new subscriber ends with a topic's newest value, although QoS 0 waits neither for the store nor for an inbox.
+//! A new subscriber ends with a topic's newest value, although wills do not wait for the store, nor QoS 0 for an inbox.
 
 use rollcall_proto::Kind;
 use rollcall_test_simulation::script::{Calls, Client, Cluster, Connect, Setup, ensure, passes};
@@ -38,7 +38,7 @@ fn an_uncommitted_qos_0_value_supersedes_the_stored_one_in_a_later_read() {
         c.hold(Calls::of(Kind::RetainedPropose).from(5));
         c.subscribe(&watcher, "status", QoS::AtLeastOnce);
         device.publish_retained("status", "new", QoS::AtMostOnce);
-        c.run(1500);
+        c.run(6500);
         c.subscribe(&watcher, "other", QoS::AtLeastOnce);
         c.release(reads);
         c.run(2000);
@@ -64,17 +64,81 @@ fn a_later_subscribe_gets_a_value_that_arrived_live_while_another_one_waited() {
 }
 
 #[test]
-fn a_subscription_gets_a_value_that_was_routed_before_it_and_committed_after_it() {
+fn a_subscription_ends_with_a_value_that_was_published_before_it_and_committed_after_it() {
+    // The second filter is the client's own.
+    for id in ["watcher", "status"] {
+        passes(Setup::default(), |c: &mut Cluster| {
+            let device = retain_old_value(c);
+            let watcher = c.connect(4, Connect::clean(id));
+            let commit = c.hold(Calls::of(Kind::RetainedPropose).from(5));
+            device.publish_retained("status", "new", QoS::AtMostOnce);
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            c.subscribe(&watcher, "status", QoS::AtLeastOnce);
+            c.run(2000);
+            c.release(commit);
+            c.expect_payloads(&watcher, &["old", "new"])
+        });
+    }
+}
+
+#[test]
+fn a_gateways_own_filter_gets_a_will_that_was_delivered_before_it_and_committed_after_it() {
+    for gateway in [Connect::clean, Connect::persistent] {
+        passes(Setup { partitions: 3, ..Setup::default() }, |c: &mut Cluster| {
+            c.fold(4, "sites/{id}/#");
+            let leader_of = |name: &str| c.leader(c.partition_of(name));
+            let mut topics = (0..50).map(|n| format!("sites/gateway/{n}"));
+            let topic = topics.find(|topic| leader_of(topic) != leader_of("plug")).unwrap();
+            let device = c.connect(5, Connect::clean("plug").retained_will(&topic, "offline", QoS::AtLeastOnce));
+            let stored = device.publish_retained(&topic, "online", QoS::AtLeastOnce);
+            c.until("the PUBACK", |_| stored.is_acked());
+            let (gateway, commit) = (c.connect(4, gateway("gateway")), c.hold(Calls::of(Kind::RetainedPropose)));
+            device.abort();
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            c.run(100);
+            c.subscribe(&gateway, "sites/gateway/#", QoS::AtLeastOnce);
+            c.run(300);
+            c.release(commit);
+            c.expect_payloads(&gateway, &["offline"])
+        });
+    }
+}
+
+#[test]
+fn consecutive_values_share_commits_and_keep_their_order_among_other_messages() {
     passes(Setup::default(), |c: &mut Cluster| {
-        let device = retain_old_value(c);
-        let watcher = c.connect(4, Connect::clean("watcher"));
-        let commit = c.hold(Calls::of(Kind::RetainedPropose).from(5));
-        device.publish_retained("status", "new", QoS::AtMostOnce);
-        c.until("the proposal", |c| c.matched(commit) > 0);
+        let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::clean("watcher")));
         c.subscribe(&watcher, "status", QoS::AtLeastOnce);
-        c.run(300);
-        c.release(commit);
-        c.expect_payloads(&watcher, &["new"])
+        c.run(500);
+        let commits = c.count(Calls::of(Kind::RetainedPropose).from(5));
+        let values = ["1", "2", "3", "4", "5", "6", "7", "8", "not retained"];
+        for value in &values[..8] {
+            device.publish_retained("status", value, QoS::AtLeastOnce);
+        }
+        device.publish("status", values[8], QoS::AtLeastOnce);
+        c.expect_payloads(&watcher, &values)?;
+        ensure(c.matched(commits) <= 2, format!("{} commits", c.matched(commits)))?;
+        c.subscribe(&device, "status", QoS::AtLeastOnce);
+        c.expect_payloads(&device, &["8"])
+    });
+}
+
+#[test]
+fn a_qos_0_value_is_delivered_without_the_store_and_stored_when_it_returns() {
+    passes(Setup::default(), |c: &mut Cluster| {
+        let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::clean("watcher")));
+        c.subscribe(&watcher, "status", QoS::AtMostOnce);
+        let commits = c.lose(Calls::of(Kind::RetainedPropose).from(5));
+        for value in ["sent", "queued"] {
+            device.publish_retained("status", value, QoS::AtMostOnce);
+            c.run(3000);
+        }
+        c.run(3000);
+        c.expect_payloads(&watcher, &["sent", "queued"])?;
+        c.release(commits);
+        c.run(3000);
+        c.subscribe(&device, "status", QoS::AtLeastOnce);
+        c.expect_payloads(&device, &["queued"])
     });
 }
 

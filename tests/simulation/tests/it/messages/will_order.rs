@@ -223,17 +223,44 @@ fn an_old_will_does_not_follow_the_retained_message_that_replaced_it() {
 
 #[test]
 fn the_next_inbox_leader_gives_no_replaced_will_to_a_new_subscription() {
-    catches(Mutant::SubscribesBehindFeed, Setup::default(), |c: &mut Cluster| {
-        let watcher = c.connect(4, Connect::persistent("watcher"));
-        lose_device(c, 5);
-        let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
-        c.until("the PUBACK", |_| online.is_acked());
-        c.subscribe(&watcher, ALL_STATUSES, QOS);
-        c.until("the retained message", |_| !watcher.payloads().is_empty());
-        c.kill(c.inbox_leader(0));
-        c.run(10_000);
-        c.expect_payloads(&watcher, &["online"])
-    });
+    // The second id is a level of the filter.
+    for id in ["watcher", "devices"] {
+        catches(Mutant::SubscribesBehindFeed, Setup::default(), |c: &mut Cluster| {
+            let watcher = c.connect(4, Connect::persistent(id));
+            lose_device(c, 5);
+            let online = c.connect(5, device()).publish_retained(STATUS, "online", QOS);
+            c.until("the PUBACK", |_| online.is_acked());
+            c.subscribe(&watcher, ALL_STATUSES, QOS);
+            c.until("the retained message", |_| !watcher.payloads().is_empty());
+            c.kill(c.inbox_leader(0));
+            c.run(10_000);
+            c.expect_payloads(&watcher, &["online"])
+        });
+    }
+}
+
+#[test]
+fn a_reconnect_during_a_subscribe_waits_for_the_new_route() {
+    for filtered_feeds in [true, false] {
+        let mut setup = Setup::default();
+        (setup.groups.filtered_feeds, setup.groups.pattern_routes) = (filtered_feeds, filtered_feeds);
+        catches(Mutant::SubscribesBehindFeed, setup, |c: &mut Cluster| {
+            let watcher = c.connect(4, Connect::persistent("watcher"));
+            c.run(1500);
+            let commit = c.hold(Calls::of(Kind::InboxPropose).from(4).containing(ALL_STATUSES));
+            let subscribed = watcher.subscribe(ALL_STATUSES, QOS);
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            lose_device(c, 5);
+            c.begin_connect(5, device()).publish_retained(STATUS, "online", QOS);
+            c.run(150);
+            c.release(commit);
+            c.until("a message", |_| subscribed.code().is_some() && !watcher.payloads().is_empty());
+            c.kill(c.inbox_leader(0));
+            c.run(12_000);
+            let payloads = watcher.payloads();
+            ensure(payloads.last().is_some_and(|last| last == "online"), format!("received {payloads:?}"))
+        });
+    }
 }
 
 #[test]

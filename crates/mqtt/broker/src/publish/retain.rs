@@ -1,0 +1,145 @@
+//! Commits a retained message before it is routed, without pausing its publisher.
+//!
+//! The message enters the store's queue when it arrives, which fixes its order within the topic. It then waits for the
+//! commit among its publisher's unrouted messages. A new subscription thus finds it in the store or receives it live.
+
+use crate::{
+    delivery::outcome::{PreDispatchFuture, PublishProgress, UNMATCHED},
+    publish::{Publisher, origin::Origin, unrouted::Unrouted},
+};
+use futures_util::{FutureExt as _, future::OptionFuture};
+use rollcall_contracts::{RetainError, RetainedCommit};
+use rollcall_session::PublishOutcome;
+use rollcall_types::{Message, Protocol};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep_until, timeout, timeout_at},
+};
+
+/// How long a message waits for space in the store's queue, and then for its commit.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout once the connection has ended, because its inbox, its will and its successor wait only briefly.
+const CLOSING_TIMEOUT: Duration = Duration::from_millis(200);
+
+pub(super) struct RetainedPublish<O> {
+    publisher: Arc<Publisher>,
+    from: O,
+    message: Arc<Message>,
+}
+
+impl<O: Origin> RetainedPublish<O> {
+    pub(super) fn new(publisher: &Arc<Publisher>, from: &O, message: &Arc<Message>) -> Self {
+        RetainedPublish { publisher: publisher.clone(), from: from.clone(), message: message.clone() }
+    }
+
+    /// `acknowledged` is true if the publisher waits for the outcome.
+    pub(super) fn start(self, acknowledged: bool) -> PublishProgress {
+        let mut queued = Box::pin(async move {
+            while let Some(relief) = self.publisher.routing_backpressure(self.from.client_id()) {
+                relief.await;
+            }
+            if acknowledged { self.queue_acknowledged().await } else { self.queue_unacknowledged().await }
+        });
+        (&mut queued).now_or_never().unwrap_or_else(|| PublishProgress::Preparing(PreDispatchFuture(queued)))
+    }
+
+    fn unrouted(&self) -> Unrouted<O> {
+        Unrouted::new(&self.publisher, &self.from, &self.message)
+    }
+
+    async fn submit(&self) -> Result<RetainedCommit, RetainError> {
+        let queued = self.publisher.retained.submit(&self.message, self.from.client_id());
+        timeout(COMMIT_TIMEOUT, queued).await.unwrap_or(Err(RetainError::Busy))
+    }
+
+    async fn queue_acknowledged(self) -> PublishProgress {
+        match self.submit().await {
+            Ok(mut commit) => {
+                let (deadline, overdue) = (Instant::now() + COMMIT_TIMEOUT, self.until_overdue());
+                let (report, committed) = oneshot::channel();
+                let routed = self.unrouted().route_after_commit(async move {
+                    let result = tokio::select! {
+                        biased;
+                        result = self.require_commit(&mut commit, deadline) => result,
+                        () = overdue => {
+                            self.publisher.retained.commit_in_background(commit);
+                            return Ok(());
+                        }
+                    };
+                    // The store is no subscriber.
+                    let _ = report.send(result.and(Err(UNMATCHED)));
+                    result
+                });
+                // A message that was routed without its commit is not acknowledged.
+                routed.also_wait_for(committed.map(|result| result.unwrap_or(Err(PublishOutcome::Failed))))
+            }
+            Err(error) => match self.handle_failure(error) {
+                Ok(()) => self.publisher.route(&self.from, &self.message),
+                Err(outcome) => PublishProgress::Complete(outcome),
+            },
+        }
+    }
+
+    /// MQTT 3 cannot report a timeout, so its message waits until the connection or this node's lease ends.
+    async fn require_commit(&self, commit: &mut RetainedCommit, mut deadline: Instant) -> Result<(), PublishOutcome> {
+        let is_mqtt_3 = self.from.connection().is_some_and(|from| from.protocol != Protocol::V5);
+        let committed = loop {
+            match timeout_at(deadline, &mut *commit).await {
+                Ok(committed) => break committed,
+                Err(_) if !self.unrouted().try_abandon() && is_mqtt_3 => deadline += COMMIT_TIMEOUT,
+                Err(_) => break Err(RetainError::Unavailable),
+            }
+        };
+        let result = committed.or_else(|error| self.handle_failure(error));
+        if let (Err(outcome), Some(from)) = (result, self.from.connection()) {
+            self.publisher.record_rejection(from, &self.message.topic, outcome);
+        }
+        result
+    }
+
+    fn handle_failure(&self, error: RetainError) -> Result<(), PublishOutcome> {
+        self.publisher.reject_unless_unnoticed(&self.from, &self.message, self.publisher.retained.record_failure(error))
+    }
+
+    /// The message is routed whether or not it is stored. A full queue pauses the publisher only until its own earlier
+    /// messages are routed, so that a partition without a quorum does not stop it.
+    async fn queue_unacknowledged(self) -> PublishProgress {
+        let earlier = OptionFuture::from(self.publisher.delivery.unrouted.pending(Some(self.from.client_id())));
+        let submitted = tokio::select! {
+            biased;
+            submitted = self.submit() => submitted,
+            _ = earlier => Err(RetainError::Busy),
+        };
+        match submitted {
+            Ok(mut commit) => {
+                let overdue = timeout(COMMIT_TIMEOUT, self.until_overdue());
+                self.unrouted().route_after_commit(async move {
+                    tokio::select! {
+                        biased;
+                        _ = &mut commit => {}
+                        _ = overdue => self.publisher.retained.commit_in_background(commit),
+                    }
+                    Ok(())
+                })
+            }
+            Err(RetainError::Busy) => {
+                self.publisher.retained.store_in_background(&self.message, self.from.client_id());
+                self.publisher.route(&self.from, &self.message)
+            }
+            Err(error) => {
+                self.publisher.retained.record_failure(error);
+                self.publisher.route(&self.from, &self.message)
+            }
+        }
+    }
+
+    fn until_overdue(&self) -> impl Future<Output = ()> + use<O> {
+        let (earliest, ended) =
+            (Instant::now() + CLOSING_TIMEOUT, self.unrouted().connection_end().unwrap_or_default());
+        async move {
+            ended.cancelled().await;
+            sleep_until(earliest).await;
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Keeps a new subscription from receiving a will but not the "online" that replaced it.
+//!
+//! A reconnect waits only for the routes that it knows. A SUBSCRIBE that adds one therefore lets its node
+//! (`catch_up.rs`) and its inbox group (`inbox_catch_up.rs`) pass the wills that are already due. A matching will that
+//! becomes due during the SUBSCRIBE counts as in flight until the SUBACK, when every node knows the route.
+
+use crate::{
+    inboxes::Inboxes,
+    resources::Resources,
+    retained::Retained,
+    subscriptions::Subscriptions,
+    wills::{
+        catch_up::FeedCatchUp,
+        in_flight::{InFlightGuard, InFlightWills},
+        inbox_catch_up::InboxCatchUp,
+    },
+};
+use futures_util::future::OptionFuture;
+use parking_lot::Mutex;
+use rollcall_contracts::{RouteAnnouncer, mutants::Mutant};
+use rollcall_routing::SubscriptionTable;
+use rollcall_types::{ClientId, IdPattern, InboxGroup, Subscription};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+};
+use tokio::time::timeout;
+
+pub(crate) struct NewRoutes {
+    subscriptions: Arc<Subscriptions>,
+    inboxes: Arc<Inboxes>,
+    retained: Arc<Retained>,
+    in_flight: InFlightWills,
+    feed_catch_up: Arc<FeedCatchUp>,
+    inbox_catch_up: InboxCatchUp,
+    pending: Mutex<Pending>,
+}
+
+/// The SUBSCRIBEs in progress, by number. Their timeouts bound the guards.
+struct Pending {
+    last_number: u64,
+    filters: SubscriptionTable<u64, ()>,
+    wills: BTreeMap<u64, Vec<InFlightGuard>>,
+}
+
+/// One SUBSCRIBE. Keep it until its routes are known or it has failed.
+pub(crate) struct PendingRoutes {
+    owner: Arc<NewRoutes>,
+    number: u64,
+    filters: Vec<String>,
+    /// Set if one of the filters is new in the session's inbox group.
+    group: Option<InboxGroup>,
+    /// Set once the filters are announced ahead of their subscriptions.
+    announcer: Option<Arc<dyn RouteAnnouncer>>,
+}
+
+impl NewRoutes {
+    pub(super) fn new(
+        resources: &Resources,
+        inboxes: &Arc<Inboxes>,
+        retained: &Arc<Retained>,
+        in_flight: &InFlightWills,
+        feed_catch_up: &Arc<FeedCatchUp>,
+    ) -> Arc<Self> {
+        let filters = SubscriptionTable::with_seed(RandomState::new().hash_one(()));
+        Arc::new(NewRoutes {
+            subscriptions: resources.subscriptions.clone(),
+            inboxes: inboxes.clone(),
+            retained: retained.clone(),
+            in_flight: in_flight.clone(),
+            feed_catch_up: feed_catch_up.clone(),
+            inbox_catch_up: InboxCatchUp::new(resources, inboxes),
+            pending: Mutex::new(Pending { last_number: 0, filters, wills: BTreeMap::new() }),
+        })
+    }
+
+    pub(super) fn record_will(&self, client_id: &ClientId, topic: &str) {
+        self.inbox_catch_up.outdate_lookups();
+        let Pending { filters, wills, .. } = &mut *self.pending.lock();
+        filters.for_each_match(topic, |number, ()| {
+            wills.entry(*number).or_default().push(self.in_flight.begin(client_id))
+        });
+    }
+
+    pub(super) fn record_unread(&self) {
+        self.inbox_catch_up.outdate_lookups();
+    }
+
+    /// Returns `None` if reconnects already wait for all these subscriptions, as they do for a device's pattern.
+    pub(crate) fn begin<'a>(
+        self: &Arc<Self>,
+        client_id: &ClientId,
+        inbox: Option<InboxGroup>,
+        subscriptions: impl IntoIterator<Item = &'a Subscription>,
+        is_allowed: impl Fn(&Subscription) -> bool,
+    ) -> Option<PendingRoutes> {
+        let (mut filters, mut group) = (Vec::new(), None);
+        for one in subscriptions.into_iter().filter(|one| !one.filter.starts_with('$')) {
+            let new_in = inbox.filter(|group| self.inbox_catch_up.is_needed(*group, client_id, one));
+            if (new_in.is_some() || !self.is_awaited(client_id, &one.filter)) && is_allowed(one) {
+                filters.push(one.filter.clone());
+                group = group.or(new_in);
+            }
+        }
+        if filters.is_empty() || Mutant::SubscribesBehindFeed.is_on() {
+            return None;
+        }
+        let mut pending = self.pending.lock();
+        pending.last_number += 1;
+        let number = pending.last_number;
+        for filter in &filters {
+            pending.filters.add(number, filter, ());
+        }
+        Some(PendingRoutes { owner: self.clone(), number, filters, group, announcer: None })
+    }
+
+    fn is_awaited(&self, client_id: &ClientId, filter: &str) -> bool {
+        let Some(routes) = self.subscriptions.route_announcer() else { return true };
+        if !self.feed_catch_up.is_needed() {
+            return routes.is_acknowledged(filter, None);
+        }
+        let pattern = IdPattern::of(client_id.as_str(), filter);
+        routes.is_acknowledged(filter, pattern.as_ref())
+            && (pattern.is_some() || self.feed_catch_up.covers_all_routes())
+    }
+}
+
+impl PendingRoutes {
+    pub(crate) fn must_catch_up(&self) -> bool {
+        self.group.is_some() || self.owner.feed_catch_up.is_needed()
+    }
+
+    /// Passes the wills that are already due. The error is the cause of a timeout.
+    pub(crate) async fn catch_up(&mut self) -> Result<(), &'static str> {
+        let (owner, limit) = (self.owner.clone(), self.owner.inboxes.change_timeout());
+        if owner.feed_catch_up.is_needed() {
+            if timeout(limit, self.announce()).await != Ok(true) {
+                return Err("it could not be announced to every node");
+            }
+            if !owner.feed_catch_up.clone().run(limit).await {
+                return Err("this node lags behind a partition's feed");
+            }
+            owner.retained.peer_flush.include_unread();
+        }
+        let Some(group) = self.group else { return Ok(()) };
+        let passed = timeout(limit, owner.inbox_catch_up.wait(group, &self.filters)).await;
+        passed.map_err(|_| "its inbox group is unavailable or lags behind a feed")
+    }
+
+    /// With filtered feeds, only a route makes this node read the matching wills, and reconnects wait for it.
+    async fn announce(&mut self) -> bool {
+        let Some(routes) = self.owner.subscriptions.route_announcer() else { return true };
+        let is_new = self.filters.iter().any(|filter| !routes.is_acknowledged(filter, None));
+        self.filters.iter().for_each(|filter| routes.route_added(filter, false));
+        self.announcer = Some(routes.clone());
+        // Other subscribers must not rely on these routes before a catch-up that follows their acknowledgement.
+        self.owner.feed_catch_up.record_early_routes(is_new);
+        let is_known = OptionFuture::from(routes.announce()).await != Some(false);
+        self.owner.feed_catch_up.record_early_routes(is_new);
+        is_known
+    }
+}
+
+impl Drop for PendingRoutes {
+    fn drop(&mut self) {
+        if let Some(routes) = &self.announcer {
+            self.filters.iter().for_each(|filter| routes.route_removed(filter, false));
+        }
+        let mut pending = self.owner.pending.lock();
+        pending.filters.remove_all(&self.number);
+        pending.wills.remove(&self.number);
+    }
+}
