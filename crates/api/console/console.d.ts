@@ -12,7 +12,7 @@ interface Route { view: string; name: string; params: Record<string, string>; vi
 /** `name` is that of a local user, and `person` that of a single sign-on. `header` is empty if a proxy adds it. */
 interface SignedIn { header: string; name: string | null; person?: string; role?: string | null; scopes?: string[] | null; fleets?: string[] | null }
 interface Loaded<T> { data?: T; error?: any }
-interface Slice<T> { items: T[]; next?: string | null; unanswered?: string[]; total?: number }
+interface Slice<T> { items: T[]; next?: string | null; unanswered?: string[]; total?: number; incomplete?: boolean }
 interface Pages<T> extends Loaded<Slice<T>> { number: number; previous?: () => void; next?: () => void }
 /** `keys` maps the titles of the sortable columns to the server's sort keys. */
 interface Sorting { keys: Record<string, string>; sort: string; order: string; set(sort: string, order: string): void }

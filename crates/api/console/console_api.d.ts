@@ -106,6 +106,7 @@ declare namespace Api {
   };
   type AuditPage = {
     "audit": Array<Api.AuditRecord>;
+    "incomplete"?: boolean;
     "next"?: number | null;
   };
   type AuditRecord = {

@@ -8,6 +8,9 @@ pub struct AuditPage {
     pub audit: Vec<AuditRecord>,
     /// The value of `before` for the next page, or of `after` if the request had one; null on the last page.
     pub next: Option<u64>,
+    /// True if the cluster has dropped records that might belong on this page. The nodes' logs have them.
+    #[serde(default)]
+    pub incomplete: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]

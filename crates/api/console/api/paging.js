@@ -49,6 +49,7 @@ async function fill(fetchSlice, cursor, signal) {
     page.items.push(...slice.items);
     page.unanswered = [...new Set([...page.unanswered, ...(slice.unanswered ?? [])])];
     page.total ??= slice.total;
+    page.incomplete ||= slice.incomplete;
     page.next = slice.next ?? null;
     if (page.next === null) break;
   }
@@ -68,6 +69,7 @@ export function useList(path, { field, cursor: parameter = "after", params = {},
   return usePages(path + query(params), async (cursor, limit, signal) => {
     const search = query({ ...params, limit, [parameter]: cursor ?? params[parameter] });
     const page = /** @type {Values & Pick<Api.Topics | Api.SharedGroups, "unanswered">} */ (await request(`${path}${search}`, { signal }));
-    return { items: page[field], next: page.next ?? page.cursor ?? null, unanswered: page.unanswered, total: page.total ?? undefined };
+    const { unanswered, incomplete } = page;
+    return { items: page[field], next: page.next ?? page.cursor ?? null, unanswered, incomplete, total: page.total ?? undefined };
   }, intervalMs);
 }

@@ -60,7 +60,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         }
         let audit: Vec<api::AuditRecord> = matching.iter().copied().take(limit).map(view).collect();
         let next = audit.last().filter(|_| matching.len() > limit).map(|last| last.number);
-        Ok(api::AuditPage { audit, next })
+        Ok(api::AuditPage { audit, next, incomplete: filter.spans_dropped_records(records, next) })
     })?;
     Ok(match page {
         Ok(page) => json(StatusCode::OK, &page),

@@ -2,7 +2,7 @@
 
 use rollcall_cluster::AuditRecord;
 use rollcall_http_gateway::request::parameters::{BadParameter, Parameters};
-use std::{collections::VecDeque, ops::Range};
+use std::{collections::VecDeque, iter::once, ops::Range};
 
 /// The actions that this release records. A scenario checks the action of every route against them.
 const ACTIONS: &[&str] = &[
@@ -112,6 +112,17 @@ impl<'a> AuditFilter<'a> {
             ACTIONS.iter().copied().filter(|action| action.split('_').any(|word| lower.contains(word))).collect();
         let (kind, listed) = if similar.is_empty() { ("valid", ACTIONS) } else { ("similar", similar.as_slice()) };
         Err(format!("unknown action {unknown:?}; {kind} actions are {}", listed.join(", ")))
+    }
+
+    /// Returns true if a gap in the log overlaps the numbers and times of the page that ends at `next`.
+    pub(super) fn spans_dropped_records(&self, audit: &VecDeque<AuditRecord>, next: Option<u64>) -> bool {
+        let (after, before) =
+            if self.after.is_some() { (self.after, next.or(self.before)) } else { (next, self.before) };
+        let (after, before) = (after.unwrap_or(0), before.unwrap_or(u64::MAX));
+        let kept = audit.iter().map(|record| (record.number, record.at.unix_ms()));
+        once((0_u64, 0_u64)).chain(kept.clone()).zip(kept).any(|((low, from_ms), (high, to_ms))| {
+            high.min(before).saturating_sub(low.max(after)) > 1 && from_ms < self.times.end && to_ms >= self.times.start
+        })
     }
 
     pub(super) fn matches(&self, record: &AuditRecord) -> bool {

@@ -4,12 +4,14 @@ use super::{arguments::ManagementArguments, duration::parse_duration_ms, listing
 use crate::utc::utc;
 use clap::{Args, builder::NonEmptyStringValueParser};
 use rollcall_api_model::{AuditPage, AuditRecord};
-use rollcall_terminal::failure::Failure;
+use rollcall_terminal::{failure::Failure, output};
 use std::time::{SystemTime, UNIX_EPOCH};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 const TIME_ERROR: &str =
     "expected an age such as 6h, a date such as 2026-03-01, or a time with a zone such as 2026-03-01T08:00:00Z";
+const INCOMPLETE_WARNING: &str =
+    "warning: the cluster has dropped older records that may match; search the nodes' logs for rollcall::audit";
 
 const AUDIT: Listing<AuditPage> = Listing {
     path: "audit",
@@ -68,7 +70,12 @@ pub fn list(arguments: &AuditArguments) -> Result<(), Failure> {
     let filters =
         [("by", by), ("action", &action), ("object", object), ("since", &since), ("until", &until), ("after", &after)];
     let listing = if after.is_some() { Listing { cursor_parameter: "after", ..AUDIT } } else { AUDIT };
-    listing.print(api, &filters, Some(*limit))
+    let mut incomplete = false;
+    listing.print_and_inspect(api, &filters, Some(*limit), |page| incomplete |= page.incomplete)?;
+    if incomplete {
+        output::print_stderr(INCOMPLETE_WARNING);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -38,6 +38,17 @@ impl<L: List> Listing<'_, L> {
         filters: &[(&str, &Option<String>)],
         limit: Option<usize>,
     ) -> Result<(), Failure> {
+        self.print_and_inspect(arguments, filters, limit, |_| ())
+    }
+
+    /// Like `print`, and passes each page to `inspect`.
+    pub(super) fn print_and_inspect(
+        &self,
+        arguments: &ManagementArguments,
+        filters: &[(&str, &Option<String>)],
+        limit: Option<usize>,
+        mut inspect: impl FnMut(&L),
+    ) -> Result<(), Failure> {
         // A given cursor selects only the first page.
         let (start, filters): (Vec<_>, Vec<_>) =
             filters.iter().copied().partition(|(name, _)| *name == self.cursor_parameter);
@@ -53,6 +64,7 @@ impl<L: List> Listing<'_, L> {
                     unanswered.push(node.clone());
                 }
             }
+            inspect(&page.body);
             let found = page.body.items();
             left = left.saturating_sub(found.len());
             if arguments.json {

@@ -55,6 +55,24 @@ fn filters_combine_and_pages_continue_in_both_directions() {
 }
 
 #[test]
+fn a_page_is_incomplete_only_if_its_range_has_dropped_records() {
+    let (running, mut connection) = running_as(Role::Viewer);
+    for _ in 0..rollcall_cluster::AUDIT_RECORDS_MAX + 5 {
+        record(&running, "ann", AuditAction::KickClient, "van");
+    }
+    let recent = format!("by=bob&since={}", get(&mut connection, "limit=1")["audit"][0]["at"]);
+    for (query, incomplete) in [
+        ("action=put_user", true),
+        ("after=4&limit=1", true),
+        ("after=5&limit=1", false),
+        ("limit=1", false),
+        (recent.as_str(), false),
+    ] {
+        assert_eq!(get(&mut connection, query)["incomplete"], json!(incomplete), "{query}");
+    }
+}
+
+#[test]
 fn a_mistyped_filter_is_an_error_and_not_an_empty_list() {
     let (_running, mut connection) = running_as(Role::Viewer);
     for (query, hint) in [
