@@ -74,7 +74,8 @@ impl Problem {
     pub const OLDER_REVOCATION_LIST: Problem = Problem::new(
         StatusCode::CONFLICT,
         "older_revocation_list",
-        "a newer list of this issuer is stored; if the CA's numbering or clock was reset, remove the stored list first",
+        "a newer list of this issuer is stored, or one with the same CRL number and other serials; issue a list with \
+         a higher number or, if the CA's numbering or clock was reset, remove the stored list first",
     );
     pub const AUTHORITY_IN_USE: Problem = Problem::new(
         StatusCode::CONFLICT,

@@ -116,11 +116,11 @@ impl RevocationList {
             (Some(own), Some(theirs)) => (own.len(), own).cmp(&(theirs.len(), theirs)),
             _ => Ordering::Equal,
         };
-        match by_number.then(self.this_update_s.cmp(&other.this_update_s)) {
-            // A script can issue two unnumbered lists within one second.
-            Ordering::Equal => other.serials.count_missing_from(&self.serials) > 0,
-            order => order.is_lt(),
-        }
+        let order = by_number.then(self.this_update_s.cmp(&other.this_update_s));
+        // A script can issue two unnumbered lists within one second, or reuse a number although RFC 5280 forbids it.
+        // Such a list counts as newer only if it keeps every revocation.
+        let is_ambiguous = order.is_eq() || (self.number.is_some() && self.number == other.number);
+        order.is_lt() || (is_ambiguous && other.serials.count_missing_from(&self.serials) > 0)
     }
 }
 

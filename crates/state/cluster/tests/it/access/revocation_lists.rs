@@ -42,7 +42,7 @@ fn with_list(list: &RevocationList) -> Cluster {
 fn an_older_list_never_replaces_a_newer_one() {
     for (older, newer) in [
         (list(Some(9), 6, 0..5), list(Some(10), 5, 1..6)),
-        (list(Some(1), 5, 0..5), list(Some(1), 6, 0..0)),
+        (list(Some(1), 5, 0..5), list(Some(1), 6, 0..6)),
         (list(Some(1), 5, 0..5), list(None, 6, 0..4)),
         (list(None, 5, 1..5), list(None, 5, 0..5)),
     ] {
@@ -56,6 +56,12 @@ fn an_older_list_never_replaces_a_newer_one() {
         assert_eq!(cluster.state.revocation_lists().get("a"), Some(&newer));
         assert_eq!(cluster.state.permissions_revision(), revision + 1);
     }
+}
+
+#[test]
+fn a_list_that_reuses_the_number_cannot_undo_a_revocation() {
+    let mut cluster = with_list(&list(Some(1), 5, 0..5));
+    assert_eq!(cluster.always(2, put(&list(Some(1), 6, 1..9), None)), refused(ClusterRefusal::OlderRevocationList));
 }
 
 #[test]
