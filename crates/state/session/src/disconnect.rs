@@ -204,6 +204,7 @@ fn reason_for_refusal(refusal: ConnectRefusal) -> DisconnectReason {
         | ConnectRefusal::WillTooLarge => DisconnectReason::QuotaExceeded,
         ConnectRefusal::BadCredentials
         | ConnectRefusal::ExpiredCredentials
+        | ConnectRefusal::RevokedCertificate
         | ConnectRefusal::NotAuthorized
         | ConnectRefusal::Blocked
         | ConnectRefusal::OtherAccount

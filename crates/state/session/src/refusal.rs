@@ -16,6 +16,8 @@ pub enum ConnectRefusal {
     BadCredentials,
     /// The token or certificate has expired. Retrying with the same credentials will fail.
     ExpiredCredentials,
+    /// The certificate is revoked or inactive. Retrying with the same certificate will fail.
+    RevokedCertificate,
     /// Too many authentication attempts from this address have failed.
     TooManyFailures,
     /// The user records needed to authenticate the client are temporarily unavailable.
@@ -61,9 +63,9 @@ impl ConnectRefusal {
             | ConnectRefusal::Busy
             | ConnectRefusal::OutOfFiles
             | ConnectRefusal::OutOfMemory => Some(ReasonCode::ServerBusy),
-            ConnectRefusal::BadCredentials | ConnectRefusal::ExpiredCredentials => {
-                Some(ReasonCode::BadUserNameOrPassword)
-            }
+            ConnectRefusal::BadCredentials
+            | ConnectRefusal::ExpiredCredentials
+            | ConnectRefusal::RevokedCertificate => Some(ReasonCode::BadUserNameOrPassword),
             ConnectRefusal::NotAuthorized | ConnectRefusal::OtherAccount => Some(ReasonCode::NotAuthorized),
             ConnectRefusal::Blocked => Some(ReasonCode::Banned),
             ConnectRefusal::AccountsUnavailable
@@ -85,6 +87,7 @@ impl ConnectRefusal {
             ConnectRefusal::Flapping => "this client id connects too often",
             ConnectRefusal::BadCredentials => "user name or password wrong",
             ConnectRefusal::ExpiredCredentials => "the credentials have expired",
+            ConnectRefusal::RevokedCertificate => "the certificate is revoked or inactive",
             ConnectRefusal::TooManyFailures => "too many failed authentications from this address",
             ConnectRefusal::AccountsUnavailable => "user data is temporarily unavailable",
             ConnectRefusal::NotAuthorized => "not authorized",
@@ -110,8 +113,10 @@ impl ConnectRefusal {
             ConnectRefusal::TooManyConnections => "too_many_connections",
             ConnectRefusal::RateExceeded => "rate_exceeded",
             ConnectRefusal::Flapping => "flapping",
-            // Metrics count expired credentials as bad credentials.
-            ConnectRefusal::BadCredentials | ConnectRefusal::ExpiredCredentials => "bad_credentials",
+            // Metrics count expired and revoked credentials as bad credentials.
+            ConnectRefusal::BadCredentials
+            | ConnectRefusal::ExpiredCredentials
+            | ConnectRefusal::RevokedCertificate => "bad_credentials",
             ConnectRefusal::TooManyFailures => "too_many_failures",
             ConnectRefusal::AccountsUnavailable => "accounts_unavailable",
             ConnectRefusal::NotAuthorized => "not_authorized",

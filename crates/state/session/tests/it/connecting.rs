@@ -239,6 +239,7 @@ fn a_rejected_connect_gets_the_code_for_its_version() {
         (ConnectRefusal::Busy, Some(0x89), Some(3)),
         (ConnectRefusal::BadCredentials, Some(0x86), Some(4)),
         (ConnectRefusal::ExpiredCredentials, Some(0x86), Some(4)),
+        (ConnectRefusal::RevokedCertificate, Some(0x86), Some(4)),
         (ConnectRefusal::NotAuthorized, Some(0x87), Some(5)),
         (ConnectRefusal::OtherAccount, Some(0x87), Some(5)),
         (ConnectRefusal::AccountsUnavailable, Some(0x88), Some(3)),

@@ -216,9 +216,8 @@ impl ConnectAuthorizer {
             Some(VerifiedAccount(account)) => account.with_certificate(from.certificate.as_ref()),
             None => self.authenticate(request, from, rejection).await?,
         };
-        if from.certificate.as_deref().is_some_and(|certificate| self.admission.is_certificate_blocked(certificate)) {
-            rejection.set("the certificate is revoked or inactive");
-            return Err(ConnectRefusal::BadCredentials);
+        if self.has_blocked_certificate(from) {
+            return Err(ConnectRefusal::RevokedCertificate);
         }
         let client_id = request.client_id.as_str();
         let requester = Requester {
@@ -245,6 +244,10 @@ impl ConnectAuthorizer {
         Ok(account)
     }
 
+    fn has_blocked_certificate(&self, from: &Peer) -> bool {
+        from.certificate.as_deref().is_some_and(|certificate| self.admission.is_certificate_blocked(certificate))
+    }
+
     async fn authenticate(
         &self,
         request: &ConnectRequest,
@@ -261,6 +264,8 @@ impl ConnectAuthorizer {
             rejection: Some(rejection),
         };
         self.admission.authenticate_mqtt(&presented).await.map_err(|error| match error {
+            // The response is the same as after a correct password, so it does not confirm a guess.
+            AuthError::Rejected if self.has_blocked_certificate(from) => ConnectRefusal::RevokedCertificate,
             AuthError::Rejected => ConnectRefusal::BadCredentials,
             AuthError::Expired => ConnectRefusal::ExpiredCredentials,
             AuthError::TooManyFailures { .. } => ConnectRefusal::TooManyFailures,
