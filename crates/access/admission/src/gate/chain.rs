@@ -133,7 +133,7 @@ impl Admission {
             Some(("sso", _)) => self.users.has_identity_provider(),
             Some(("token", id)) => self.users.token(id).is_some(),
             Some(("key", secret_id)) => self.users.has_access_key(secret_id),
-            _ => false,
+            _ => name == super::SECRET_HOLDER,
         }
     }
 
@@ -177,8 +177,9 @@ impl Admission {
                 let said = authenticator.authenticate(presented).await;
                 match &said {
                     Ok(AuthenticationResult::Accepted(account)) if self.is_staff_name(&account.username) => {
-                        presented
-                            .explain("the user name is reserved for single sign-on, an API token or an access key");
+                        presented.explain(
+                            "the user name is reserved for single sign-on, an API token or another API caller",
+                        );
                         return Ok(AuthenticationResult::Refused);
                     }
                     Ok(AuthenticationResult::Accepted(_)) => self.record_success(presented.source, name),

@@ -232,9 +232,14 @@ async fn a_user_that_is_created_again_with_the_same_hash_gets_a_new_account() {
 
 #[tokio::test]
 async fn an_authenticator_cannot_give_a_device_a_staff_name() {
-    for (name, is_accepted) in
-        [("sso:alice", false), ("ssot:1", true), ("token:unknown", true), ("key:tool", false), ("key:unknown", true)]
-    {
+    for (name, is_accepted) in [
+        ("sso:alice", false),
+        ("ssot:1", true),
+        ("token:unknown", true),
+        ("key:tool", false),
+        ("key:unknown", true),
+        ("cluster-secret", false),
+    ] {
         let naming = says(Ok(AuthenticationResult::Accepted(Arc::new(Account::new(name, Role::Client)))));
         assert_eq!(of(&chained(vec![ChainEntry::external(naming)]), "a", "b").await.is_ok(), is_accepted, "{name}");
     }
