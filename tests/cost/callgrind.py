@@ -11,6 +11,7 @@ CALLS = {
     "allocations": re.compile(r"(^|::)__rust_(alloc|alloc_zeroed|realloc)$"),
     "task wake-ups": re.compile(r"^tokio::runtime::task::raw::poll\b"),
     "epoll waits": re.compile(r"^epoll_p?wait$"),
+    "flushes": re.compile(r"^f(data)?sync$"),
 }
 FIGURES = ["instructions", "system calls", "clock reads", *CALLS]
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Counts the work per message and per status query with Callgrind, and prints a Markdown table."""
+"""Counts the work per message, status query and returning device with Callgrind, and prints a Markdown table."""
 
 import argparse
 import itertools
@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from callgrind import FIGURES, control, read_counts, take_profiles
-from loads import Messages, Queries
+from loads import Messages, Queries, Returns
 from servers import Servers, start_example, start_rollcall
 
 Figures = dict[str, float]
@@ -25,7 +25,7 @@ Figures = dict[str, float]
 @dataclass(frozen=True)
 class Case:
     name: str
-    load: Messages | Queries
+    load: Messages | Queries | Returns
     warm_up: int
     operations: int
     # The bare server that can handle this load.
@@ -50,6 +50,7 @@ CASES = [
     Case("status, 1 connection", Queries(1), 50, 500, "bare_server"),
     Case("3 nodes, status, 64 connections", Queries(64), 192, 1920, nodes=3),
     Case("3 nodes, status, 1 connection", Queries(1), 30, 300, nodes=3),
+    Case("3 nodes, a device's return", Returns(devices=24, concurrent=6), 30, 120, nodes=3),
 ]
 
 
@@ -58,13 +59,13 @@ def run(rounds: Iterator[int], operations: int) -> int:
 
 
 def count_case(case: Case, servers: Servers, output: Path) -> Figures:
-    ports = servers.mqtt if isinstance(case.load, Messages) else servers.http
+    ports = servers.http if isinstance(case.load, Queries) else servers.mqtt
     if isinstance(case.load, Queries) and case is WITH_TOKEN:
         tokens: list[str] = []
         servers.wait_until(lambda _: tokens.append(servers.create_status_token()))
         case = replace(case, load=replace(case.load, token=tokens[0]))
-    if isinstance(case.load, Queries):
-        # Queries can time out while Valgrind translates their code for the first time.
+    if not isinstance(case.load, Messages):
+        # Requests can time out while Valgrind translates their code for the first time.
         servers.wait_until(lambda probe: run(case.load.rounds(probe, ports), case.warm_up))
     with ExitStack() as stack:
         rounds = case.load.rounds(stack, ports)

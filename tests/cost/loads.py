@@ -2,6 +2,7 @@
 
 import base64
 import itertools
+import random
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -13,7 +14,9 @@ TIMEOUT_S = 60
 PUBLISHERS = 50
 PAYLOAD = bytes(64)
 STATUS_IDS = 2000
+FLEET_NUMBERS = itertools.count()
 CONNECT, CONNACK, PUBLISH, PUBACK, SUBSCRIBE, SUBACK = 0x10, 0x20, 0x30, 0x40, 0x82, 0x90
+DISCONNECT = 0xE0
 
 
 def basic(user: str) -> str:
@@ -39,6 +42,11 @@ class Client:
             return received
         raise RuntimeError("the server closed a connection")
 
+    def expect(self, expected: bytes) -> None:
+        """No bytes stand for the end of the connection."""
+        if (response := self.socket.recv(1 << 17)) != expected:
+            raise RuntimeError(f"received {response.hex() or 'a close'} instead of {expected.hex() or 'a close'}")
+
 
 class MqttClient(Client):
     """MQTT 3.1.1, with a clean session and no keep-alive."""
@@ -53,8 +61,7 @@ class MqttClient(Client):
 
     def exchange(self, request: bytes, expected: bytes) -> None:
         self.socket.sendall(request)
-        if (response := self.read()) != expected:
-            raise RuntimeError(f"received {response.hex()} instead of {expected.hex()}")
+        self.expect(expected)
 
     def receive(self, first: int, count: int) -> None:
         """Receives packets with this first byte, and acknowledges the QoS 1 messages of each read together."""
@@ -132,3 +139,37 @@ class Queries:
                 for client in clients:
                     client.receive_json()
             yield len(nodes) * self.connections
+
+
+@dataclass(frozen=True)
+class Returns:
+    """Devices with a persistent session and a retained will connect, subscribe, report `online` and disconnect."""
+
+    devices: int
+    concurrent: int
+
+    @staticmethod
+    def exchanges(device: str, is_known: bool) -> list[tuple[bytes, bytes]]:
+        status = text(f"devices/{device}/status")
+        login = text("MQTT") + b"\x04\xec\0\0" + text(device) + status + text("offline") + text(USER) + text(PASSWORD)
+        return [
+            (packet(CONNECT, login), packet(CONNACK, bytes([is_known, 0]))),
+            (packet(SUBSCRIBE, b"\0\1" + text(f"devices/{device}/commands") + b"\1"), packet(SUBACK, b"\0\1\1")),
+            (packet(PUBLISH | 1 << 1 | 1, status + b"\0\2online"), packet(PUBACK, b"\0\2")),
+            (packet(DISCONNECT, b""), b""),
+        ]
+
+    def rounds(self, _stack: ExitStack, ports: list[int]) -> Iterator[int]:
+        """The first pass creates the sessions. A device reaches any node, as it does through a load balancer."""
+        balancer, fleet = random.Random(0), next(FLEET_NUMBERS)
+        for first in itertools.count(0, self.concurrent):
+            numbers = range(first, first + self.concurrent)
+            scripts = [self.exchanges(f"VIN{fleet}{n % self.devices:06}", n >= self.devices) for n in numbers]
+            with ExitStack() as sockets:
+                clients = [Client(sockets, balancer.choice(ports)) for _ in numbers]
+                for step in zip(*scripts, strict=True):
+                    for client, (request, _) in zip(clients, step, strict=True):
+                        client.socket.sendall(request)
+                    for client, (_, response) in zip(clients, step, strict=True):
+                        client.expect(response)
+            yield self.concurrent
