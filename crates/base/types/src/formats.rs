@@ -80,6 +80,8 @@ pub const DURATIONS: u8 = 9;
 pub const KEYLESS_IDENTITIES: u8 = 9;
 /// A node can query another for the number of identities.
 pub const IDENTITY_USAGE: u8 = 9;
+/// A node can query another for the epoch before a claim.
+pub const PREVIOUS_EPOCHS: u8 = 9;
 /// An API token can be limited to scopes and fleets, or be the session of a single sign-on.
 pub const RESTRICTED_TOKENS: u8 = 9;
 pub const REVOCATION_LISTS: u8 = 9;

@@ -99,6 +99,16 @@ pub trait PresenceStore: Send + Sync + 'static {
         Err(StatusError::NotReady)
     }
 
+    /// Returns the client's partition and the epoch of its claim before this one, or `None` if this claim is no longer
+    /// the last. Linearizable. Needs storage format 9.
+    async fn previous_epoch(
+        &self,
+        _client_id: ClientId,
+        _claim: Epoch,
+    ) -> Result<Option<(PartitionId, Option<Epoch>)>, StatusError> {
+        Err(StatusError::NotReady)
+    }
+
     /// Returns the will of the client's connection, or the one that is scheduled after its disconnect. Linearizable.
     async fn pending_will(&self, _client_id: ClientId) -> Result<Option<Will>, StatusError> {
         Err(StatusError::NotReady)

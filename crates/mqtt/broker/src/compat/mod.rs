@@ -26,9 +26,9 @@ use crate::{
     sessions::{SessionRequest, Sessions, claim_updates::ClaimTracker},
     subscriptions::Subscriptions,
 };
-use rollcall_contracts::{Admission, ClaimGranted, EventProgress, LeaseGate, OnlineStatus, PresenceStore, StatusError};
+use rollcall_contracts::{Admission, ClaimGranted, EventProgress, LeaseGate, PresenceStore, StatusError};
 use rollcall_session::ConnectRefusal;
-use rollcall_types::{ClientId, Epoch, PartitionId};
+use rollcall_types::{ClientId, Epoch, PartitionId, formats};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::Notify,
@@ -62,10 +62,9 @@ pub(crate) type LocalCandidate = Option<(Arc<ClientSession>, Epoch)>;
 /// The state of a client's session before its new claim.
 pub(crate) struct PreClaimState {
     local_session: LocalCandidate,
-    /// The epoch of the last recorded claim.
-    previous_epoch: Option<Epoch>,
-    /// The partition that stores the client's record.
-    partition: PartitionId,
+    /// The client's partition and the epoch of its last recorded claim. `None` if they are queried after the claim,
+    /// and only for a session that has no inbox.
+    previous: Option<(PartitionId, Option<Epoch>)>,
 }
 
 /// Moves in-memory sessions between nodes and into inboxes.
@@ -127,10 +126,12 @@ impl Handover {
     ) -> Result<PreClaimState, ConnectRefusal> {
         let local_session = self.find_local_session(session_request, is_bound).await?;
         if session_request.clean_start || (local_session.is_none() && !self.peer_client.has_peers()) {
-            return Ok(PreClaimState { local_session, previous_epoch: None, partition: PartitionId::default() });
+            return Ok(PreClaimState { local_session, previous: Some((PartitionId::default(), None)) });
         }
-        let on_record = self.status_with_retry(&session_request.client_id).await?;
-        let (last, partition) = (on_record.epoch, on_record.partition);
+        if self.inboxes.supports(formats::PREVIOUS_EPOCHS) {
+            return Ok(PreClaimState { local_session, previous: None });
+        }
+        let (partition, last) = self.query_previous(&session_request.client_id, None).await?;
         let is_elsewhere = last > local_session.as_ref().map(|(_, served_under)| *served_under);
         let is_kept = session_request.attach_params.session_expiry_s > 0;
         if is_elsewhere
@@ -140,7 +141,7 @@ impl Handover {
         {
             return Err(ConnectRefusal::SessionsUnavailable);
         }
-        Ok(PreClaimState { local_session, previous_epoch: last, partition })
+        Ok(PreClaimState { local_session, previous: Some((partition, last)) })
     }
 
     /// Returns `None` if the session began under the inbox groups. A new one also ends the session that it replaces.
@@ -156,13 +157,23 @@ impl Handover {
         }
     }
 
-    /// Retries while the partition has no quorum, because an election can outlast the timeout of one status query.
-    async fn status_with_retry(&self, client_id: &ClientId) -> Result<OnlineStatus, ConnectRefusal> {
+    /// Returns the client's partition and its last epoch before this CONNECT, which may already have its `claim`.
+    /// Retries while the partition has no quorum, because an election can outlast the timeout of one query.
+    async fn query_previous(
+        &self,
+        client_id: &ClientId,
+        claim: Option<Epoch>,
+    ) -> Result<(PartitionId, Option<Epoch>), ConnectRefusal> {
         let retry_until = Instant::now() + STATUS_RETRY_PERIOD;
         loop {
-            match self.store.status(client_id.clone()).await {
+            let result = match claim {
+                Some(claim) => self.store.previous_epoch(client_id.clone(), claim).await,
+                None => self.store.status(client_id.clone()).await.map(|status| Some((status.partition, status.epoch))),
+            };
+            match result {
+                Ok(previous) => return previous.ok_or(ConnectRefusal::Displaced),
                 Err(StatusError::NoQuorum) if Instant::now() < retry_until => sleep(STATUS_RETRY_DELAY).await,
-                result => return result.map_err(|_| ConnectRefusal::Unavailable),
+                Err(_) => return Err(ConnectRefusal::Unavailable),
             }
         }
     }
@@ -199,10 +210,14 @@ impl Handover {
     pub(crate) async fn session_to_resume(
         self: &Arc<Self>,
         session_request: &SessionRequest,
-        PreClaimState { local_session: here, previous_epoch: last, partition }: PreClaimState,
+        PreClaimState { local_session: here, previous }: PreClaimState,
         granted: &ClaimGranted,
         turn: ConnectLock,
     ) -> Result<(ConnectLock, Option<Arc<ClientSession>>), ConnectRefusal> {
+        let (partition, last) = match previous {
+            Some(previous) => previous,
+            None => self.query_previous(&session_request.client_id, Some(granted.epoch)).await?,
+        };
         let last = last.max(granted.displaced.map(|displaced| displaced.epoch));
         match (here, last) {
             _ if session_request.clean_start => {

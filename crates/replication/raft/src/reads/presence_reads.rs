@@ -51,6 +51,8 @@ pub(crate) enum PartitionQuery {
     Search(Box<(ClientSearch, Window)>, Option<ClientId>),
     /// The wills that were reissued after the claim with this epoch. Since format version 8.
     ReissuedWills(ClientId, Epoch),
+    /// The epochs of the client's last claim and of the one before it. Since format version 9.
+    Epochs(ClientId),
 }
 
 /// A partition's response to a query.
@@ -75,6 +77,7 @@ pub(crate) enum PartitionQueryResult {
     /// The matches of one step, and the client id after which the next step starts.
     Found(Matches<FoundClient>, Option<ClientId>),
     ReissuedWills(Option<Vec<ReissuedWill>>),
+    Epochs(Option<(Epoch, Option<Epoch>)>),
 }
 
 impl PartitionQueryResult {
@@ -87,6 +90,7 @@ impl PartitionQueryResult {
             PartitionQueryResult::Page(page) => (&[][..], None, &page.clients[..]),
             PartitionQueryResult::Will(_) | PartitionQueryResult::LastTransitions(_) => (&[][..], None, &[][..]),
             PartitionQueryResult::Found(..) | PartitionQueryResult::ReissuedWills(_) => (&[][..], None, &[][..]),
+            PartitionQueryResult::Epochs(_) => (&[][..], None, &[][..]),
             // Messages are sent to an unresponsive node until it is fenced.
             PartitionQueryResult::Locations(_) | PartitionQueryResult::Observers(_) => (&[][..], None, &[][..]),
         };
@@ -275,6 +279,9 @@ pub(crate) fn query_state(state: &PartitionState, look: &PartitionQuery) -> Part
         }
         PartitionQuery::ReissuedWills(id, claim) => {
             PartitionQueryResult::ReissuedWills(state.reissued_wills(id, *claim))
+        }
+        PartitionQuery::Epochs(id) => {
+            PartitionQueryResult::Epochs(state.record(id.as_str()).map(|record| (record.epoch(), record.prev_epoch())))
         }
         PartitionQuery::Will(id) => PartitionQueryResult::Will(state.will_of(id.as_str())),
         PartitionQuery::Page { filter, from, limit } => {

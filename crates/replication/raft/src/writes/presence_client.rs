@@ -327,6 +327,19 @@ impl PresenceStore for PresenceClient {
         }
     }
 
+    async fn previous_epoch(
+        &self,
+        client_id: ClientId,
+        claim: Epoch,
+    ) -> Result<Option<(PartitionId, Option<Epoch>)>, StatusError> {
+        let partition = self.groups.partition_of(&client_id);
+        match self.query(partition, PartitionQuery::Epochs(client_id)).await? {
+            PartitionQueryResult::Epochs(Some((last, previous))) if last == claim => Ok(Some((partition, previous))),
+            PartitionQueryResult::Epochs(_) => Ok(None),
+            _ => Err(StatusError::NoQuorum),
+        }
+    }
+
     async fn pending_will(&self, client_id: ClientId) -> Result<Option<Will>, StatusError> {
         match self.query(self.groups.partition_of(&client_id), PartitionQuery::Will(client_id)).await? {
             PartitionQueryResult::Will(pending) => Ok(pending.map(|pending| pending.will)),

@@ -207,6 +207,15 @@ impl PresenceStore for FakeStore {
         Ok(OnlineStatus { online: false, partition: PartitionId(0), index: LogIndex(1), epoch, node: None })
     }
 
+    async fn previous_epoch(
+        &self,
+        client_id: ClientId,
+        claim: Epoch,
+    ) -> Result<Option<(PartitionId, Option<Epoch>)>, StatusError> {
+        let elsewhere = self.elsewhere.lock().unwrap().get(&client_id).copied();
+        Ok((elsewhere < Some(claim)).then_some((PartitionId(0), elsewhere)))
+    }
+
     async fn wait_for_releases(&self, _: Duration) -> bool {
         self.all_released.load(Ordering::SeqCst)
     }
