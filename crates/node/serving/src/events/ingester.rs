@@ -135,12 +135,9 @@ impl FeedIngester {
         is_filterable(self.replication.groups(), partition)
     }
 
-    /// With filtered feeds, all offsets are due at the same times, so that the leader merges them into few log entries.
+    /// All offsets are due at the same times, so that the leader merges them into few log entries.
     fn next_commit_time(&self) -> Instant {
         let now = Instant::now();
-        if !self.replication.groups().scale_out().filtered_feeds() {
-            return now + OFFSET_COMMIT_DELAY;
-        }
         let phase = (now - self.started_at).as_nanos() % OFFSET_COMMIT_DELAY.as_nanos();
         now + OFFSET_COMMIT_DELAY - Duration::from_nanos(u64::try_from(phase).unwrap_or(0))
     }
