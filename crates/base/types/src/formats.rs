@@ -85,3 +85,5 @@ pub const PREVIOUS_EPOCHS: u8 = 9;
 /// An API token can be limited to scopes and fleets, or be the session of a single sign-on.
 pub const RESTRICTED_TOKENS: u8 = 9;
 pub const REVOCATION_LISTS: u8 = 9;
+/// A node can query whether an inbox already has the subscriptions of a SUBSCRIBE.
+pub const STORED_SUBSCRIPTIONS: u8 = 9;

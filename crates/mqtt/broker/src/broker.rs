@@ -178,6 +178,7 @@ impl Broker {
             &inboxes,
             &limits,
             &sessions,
+            &retained,
             &access,
             &share_cleanup,
             &wills.new_routes,

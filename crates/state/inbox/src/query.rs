@@ -179,6 +179,8 @@ pub enum Query {
     IsLoading(Arc<str>, Option<u64>),
     /// Returns the topics that have a [`Query::SlowSubscriber`]. Added in storage format 8.
     CongestedTopics(Box<CongestionQuery>),
+    /// Returns whether the connection's inbox has these subscriptions, unchanged and active. Added in storage format 9.
+    HasSubscriptions(Attachment, Vec<Subscription>),
 }
 
 /// The recipients of some messages: the subscribers of their topics, and the clients that they address directly.
@@ -334,6 +336,8 @@ pub enum InboxQueryResponse {
     FoundSessions(Matches<PersistentSession>, Option<ClientId>),
     FoundSubscriptions(Matches<FoundSubscription>, Option<ClientId>),
     CongestedTopics(Vec<CongestedTopic>),
+    /// The index of [`crate::Outcome::Subscribed`], or `None` if the subscriptions must be written.
+    HasSubscriptions(Option<LogIndex>),
 }
 
 /// The details of a session that are shown to operators.

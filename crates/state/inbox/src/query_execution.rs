@@ -90,6 +90,12 @@ impl InboxState {
             Query::SuspendedFilters(client_id) => {
                 InboxQueryResponse::SuspendedFilters(self.suspended_filters(client_id))
             }
+            Query::HasSubscriptions(attachment, subscriptions) => {
+                let slot = self.queues.attachments.get(attachment).copied();
+                InboxQueryResponse::HasSubscriptions(
+                    slot.and_then(|slot| self.routing.routes_index_if_stored(&self.stored, slot, subscriptions)),
+                )
+            }
             Query::HasMembers(key) => InboxQueryResponse::HasMembers(self.routing.filters.has_members(key)),
             Query::Pressure(topic) => InboxQueryResponse::Pressure(self.pressure(topic, now)),
             Query::Backlogs(audience) => InboxQueryResponse::Backlogs(budget.client_backlogs(audience, now)),

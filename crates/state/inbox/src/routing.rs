@@ -82,6 +82,23 @@ impl Routing {
         Some(Outcome::Subscribed(required.unwrap_or(stored.routes_changed_at)))
     }
 
+    /// Returns the index that [`Self::subscribe`] would report, if it would change nothing.
+    pub(crate) fn routes_index_if_stored(
+        &self,
+        stored: &Snapshot,
+        slot: Slot,
+        subscriptions: &[Subscription],
+    ) -> Option<LogIndex> {
+        let inbox = stored.inboxes.get(slot)?;
+        for new in subscriptions {
+            let old = &inbox.subscriptions[inbox.position_of(split_condition(&new.filter).0).ok()?];
+            if old.is_suspended || old.subscription() != *new {
+                return None;
+            }
+        }
+        Some(self.required_routes_index(stored, slot, subscriptions).unwrap_or(stored.routes_changed_at))
+    }
+
     pub(crate) fn unsubscribe(
         &mut self,
         inboxes: &mut Slots,

@@ -11,7 +11,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU64},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 use tokio::{sync::Notify, time::Instant};
@@ -58,6 +58,8 @@ pub(crate) struct InboxLink {
     /// True once the connection has had a non-shared QoS 0 subscription. A topic may then switch between delivery
     /// through the inbox and direct delivery.
     pub(crate) has_qos_0: AtomicBool,
+    /// Until this is true, every replica that knows the attachment has the session's current subscriptions.
+    pub(crate) has_changed_subscriptions: AtomicBool,
     pub(crate) duplicates: Mutex<DuplicateFilter>,
     /// A token that is cancelled once a delayed UNSUBSCRIBE is proposed to the inbox group.
     pub(crate) unsubscribe_proposed: Mutex<Option<CancellationToken>>,
@@ -118,12 +120,17 @@ impl InboxLink {
             qos_2_proposed,
             retained_copies,
             has_qos_0,
+            has_changed_subscriptions: AtomicBool::new(false),
             duplicates,
             unsubscribe_proposed,
         }
     }
 
     pub(crate) fn propose(&self, operation: Operation) -> PendingOutcome {
+        if matches!(operation, Operation::Subscribe(..) | Operation::Unsubscribe(..) | Operation::ChangeSuspensions(..))
+        {
+            self.has_changed_subscriptions.store(true, Ordering::SeqCst);
+        }
         self.group.log.propose(self.group.id, self.incarnation, operation)
     }
 

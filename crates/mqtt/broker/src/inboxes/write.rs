@@ -3,7 +3,7 @@
 use crate::{client_session::inbox_link::InboxLink, inboxes::Inboxes};
 use futures_util::future::OptionFuture;
 use rollcall_contracts::{CapacityWait, PendingOutcome, RoutePropagation};
-use rollcall_inbox::{MemberChoice, Operation, Outcome, Publish, Recipients, Subscription};
+use rollcall_inbox::{InboxQueryResponse, MemberChoice, Operation, Outcome, Publish, Query, Recipients, Subscription};
 use rollcall_types::{InboxGroup, Incarnation, Message};
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -48,6 +48,20 @@ impl Inboxes {
                 None => true,
             }
         })
+    }
+
+    /// Like [`Self::subscribe`] without a commit. Returns false unless the inbox already has these subscriptions.
+    pub(crate) async fn confirm_subscribed(&self, link: &InboxLink, subscriptions: Vec<Subscription>) -> bool {
+        let (log, group) = (&link.group.log, link.group.id);
+        let query = Query::HasSubscriptions(link.attachment, subscriptions);
+        let response = match log.query_local(group, &query) {
+            found @ Some(InboxQueryResponse::HasSubscriptions(Some(_))) => found,
+            // This node has no replica, or one that may not have applied the attach yet.
+            _ => log.query(group, query).await.ok().map(|(_, response)| response),
+        };
+        let Some(InboxQueryResponse::HasSubscriptions(Some(index))) = response else { return false };
+        let Some(routes) = self.subscriptions.route_announcer() else { return true };
+        routes.wait_for_inbox_routes(group, index).await
     }
 
     /// Finds the first of these inbox groups whose proposal queue is full, and returns a future that resolves when it

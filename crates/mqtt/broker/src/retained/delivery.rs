@@ -29,7 +29,7 @@ use tokio::{
 };
 
 /// Maximum number of pages that are read concurrently.
-const READ_CONCURRENCY: usize = 64;
+pub(super) const READ_CONCURRENCY: usize = 64;
 /// Maximum number of subscriptions per connection that wait for their retained messages. Further requests are dropped
 /// and counted.
 const REQUESTS_PER_CONNECTION_MAX: usize = 16_384;

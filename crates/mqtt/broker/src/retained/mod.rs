@@ -16,7 +16,8 @@ use crate::{
     modifiers::Modifiers,
     resources::Resources,
     retained::{
-        delivery::{RetainedRequest, SchedulerCommand},
+        candidates::Candidates,
+        delivery::{READ_CONCURRENCY, RetainedRequest, SchedulerCommand},
         peer_flush::PeerFlush,
     },
     session_limits::SessionLimits,
@@ -49,6 +50,8 @@ pub struct Retained {
     late_commits: TaskTracker,
     /// Limits the number of subscriptions that wait for retained messages. Each holds one permit.
     permits: Arc<Semaphore>,
+    /// Limits the pages that [`Self::may_match`] reads concurrently.
+    read_permits: Semaphore,
     command_sender: mpsc::Sender<SchedulerCommand>,
     command_receiver: Mutex<Option<mpsc::Receiver<SchedulerCommand>>>,
 }
@@ -73,6 +76,7 @@ impl Retained {
             peer_flush: PeerFlush::new(resources),
             late_commits: TaskTracker::new(),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            read_permits: Semaphore::new(READ_CONCURRENCY),
             command_sender,
             command_receiver: Mutex::new(Some(waiting)),
         })
@@ -142,6 +146,24 @@ impl Retained {
         }
     }
 
+    /// Returns false if a new subscription would find no stored message. The caller sets the timeout.
+    pub(crate) async fn may_match(&self, filter: &str) -> bool {
+        let Some(store) = self.store.as_ref() else { return false };
+        if let Some(outdated) = self.peer_flush.prepare(filter) {
+            self.peer_flush.wait(outdated).await;
+        }
+        let _permit = self.read_permits.acquire().await;
+        let (mut candidates, mut position) = (Candidates::NotProbed, RetainedPosition::default());
+        while candidates.seek(&**store, filter, &mut position).await {
+            let Ok(page) = store.matching(filter, position).await else { return true };
+            match page.next {
+                Some(next) if page.messages.is_empty() => position = next,
+                _ => return !page.messages.is_empty(),
+            }
+        }
+        false
+    }
+
     /// Schedules the delivery of the retained and `$SYS` messages that match these new subscriptions.
     pub fn send_matching(
         &self,
@@ -169,7 +191,11 @@ impl Retained {
     ) {
         let condition = self.subscriptions.condition_of(&connection.session, &filter);
         self.system_topics.send_matching(connection, &filter, condition.as_ref(), subscription_id);
-        self.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
+        // A SUBSCRIBE begins no copy if it has already found that no message matches.
+        let link = connection.session.inbox.as_ref().filter(|_| qos > QoS::AtMostOnce);
+        if link.is_none_or(|link| link.retained_copies.lock().contains_key(&filter)) {
+            self.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
+        }
     }
 
     pub(crate) fn enqueue_request(

@@ -1,19 +1,73 @@
-//! Writes the subscriptions of a persistent session to its inbox group before the SUBACK is sent.
+//! Writes the subscriptions of a persistent session to its inbox group before the SUBACK is sent, unless the group
+//! already has them.
 
 use crate::{
     connection::Connection,
     subscribe::{SubscribeHandler, request::SubscribeRequest},
     subscriptions::PathChange,
 };
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use rollcall_contracts::RoutePropagation;
 use rollcall_inbox::{RetainedOffset, Subscription};
 use rollcall_session::SubscribeResult;
-use rollcall_types::{QoS, split_shared};
-use std::sync::Arc;
+use rollcall_types::{QoS, formats, split_shared};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::timeout;
 
+/// After this time, a repeated SUBSCRIBE is committed like a new one. A partition without a quorum must not prevent it.
+const REPEAT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+
 impl SubscribeHandler {
+    /// If the requests repeat subscriptions of a resumed session, returns a future that yields true if a commit would
+    /// decide nothing: the inbox has them, every node knows their routes, and no retained message has to be copied.
+    pub(super) fn prepare_repeat_check(
+        self: &Arc<Self>,
+        connection: &Connection,
+        requests: &[SubscribeRequest],
+    ) -> Option<BoxFuture<'static, bool>> {
+        let (session, link) = (&connection.session, connection.session.inbox.as_ref()?);
+        if link.has_changed_subscriptions.load(Ordering::SeqCst)
+            || !link.group.log.supports(formats::STORED_SUBSCRIPTIONS)
+        {
+            return None;
+        }
+        let (mut repeated, mut copied_filters) = (Vec::new(), Vec::new());
+        for request in requests {
+            let subscription = &request.subscription;
+            if request.refusal.is_some() || !self.subscriptions.has_identical(session, subscription) {
+                return None;
+            }
+            repeated.push(Subscription::new(subscription, None));
+            if copies_retained(request, &SubscribeResult::Granted { qos: subscription.qos, is_new: false }) {
+                copied_filters.push(subscription.filter.clone());
+            }
+        }
+        if repeated.is_empty() {
+            return None;
+        }
+        session.pause_reading();
+        let filters = requests.iter().map(|one| one.subscription.filter.as_str());
+        let announced = OptionFuture::from(self.subscriptions.announce_filters(session, filters));
+        let (this, session) = (self.clone(), session.clone());
+        let check = async move {
+            let Some(link) = session.inbox.as_deref() else { return false };
+            // The routes come first, so that a message that is retained after the reads arrives as a live one.
+            if !this.inboxes.confirm_subscribed(link, repeated).await || announced.await == Some(false) {
+                return false;
+            }
+            for filter in copied_filters {
+                if this.retained.may_match(&filter).await {
+                    return false;
+                }
+            }
+            true
+        };
+        Some(Box::pin(async move { timeout(REPEAT_CHECK_TIMEOUT, check).await.unwrap_or(false) }))
+    }
+
     /// If a request replaces a condition, returns a future that yields true once no message that was routed under an
     /// even earlier condition is in flight. The inbox remembers only one replaced condition, and would drop it.
     pub(super) fn prepare_condition_change(
@@ -43,20 +97,29 @@ impl SubscribeHandler {
         }))
     }
 
-    /// Writes the granted subscriptions to the inbox. Returns `None` if the session has no inbox or nothing was
-    /// granted.
+    /// Writes the granted subscriptions to the inbox. Returns `None` if the session has no inbox or there is nothing
+    /// to write. `is_repeat` is the result of [`Self::prepare_repeat_check`].
     pub(super) fn write_subscriptions(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         requests: &[SubscribeRequest],
         answers: &[SubscribeResult],
         paths: PathChange,
+        is_repeat: bool,
     ) -> Option<RoutePropagation> {
         let link = connection.session.inbox.as_ref()?;
+        let changes_path = paths.into_inbox || paths.out_of_inbox;
+        // An operator or a policy may have changed the subscriptions during the check.
+        let has_changed = changes_path
+            || link.has_changed_subscriptions.load(Ordering::SeqCst)
+            || answers.iter().any(|answer| matches!(answer, SubscribeResult::Granted { is_new: true, .. }));
+        if is_repeat && !has_changed {
+            return None;
+        }
         let mut granted = Vec::new();
-        for (SubscribeRequest { subscription, retain_handling, .. }, answer) in requests.iter().zip(answers) {
-            let SubscribeResult::Granted { qos, .. } = *answer else { continue };
-            let copies = qos > QoS::AtMostOnce && retain_handling.sends_retained(&subscription.filter, answer);
+        for (request, answer) in requests.iter().zip(answers) {
+            let SubscribeResult::Granted { .. } = answer else { continue };
+            let (subscription, copies) = (&request.subscription, copies_retained(request, answer));
             if copies {
                 link.begin_retained_copy(&subscription.filter);
             }
@@ -66,11 +129,16 @@ impl SubscribeHandler {
             return None;
         }
         connection.session.pause_reading();
-        if paths.into_inbox || paths.out_of_inbox {
+        if changes_path {
             return Some(self.subscribe_with_path_change(connection.clone(), granted, paths));
         }
         Some(self.subscriptions.with_suspensions(&connection.session, granted, |all| self.inboxes.subscribe(link, all)))
     }
+}
+
+fn copies_retained(request: &SubscribeRequest, result: &SubscribeResult) -> bool {
+    request.subscription.qos > QoS::AtMostOnce
+        && request.retain_handling.sends_retained(&request.subscription.filter, result)
 }
 
 /// Returns true if the inbox will record `old` as the subscription's replaced condition.

@@ -28,6 +28,7 @@ use crate::{
     publish::rate_wait::{charge_in_order, retry_delay_ms},
     record_fields::truncated,
     resources::Resources,
+    retained::Retained,
     session_events::SessionEvents,
     sessions::Sessions,
     subscribe::{
@@ -42,6 +43,7 @@ use crate::{
     },
     wills::new_routes::{NewRoutes, PendingRoutes},
 };
+use futures_util::future::OptionFuture;
 use rollcall_contracts::{
     Admission, CapacityLimit, LeaseGate, PresenceStore, RateLimitedPacket, RefusedAction, SubscriptionChange,
 };
@@ -71,6 +73,7 @@ pub struct SubscribeHandler {
     inboxes: Arc<Inboxes>,
     limits: Arc<InstanceLimits>,
     sessions: Arc<Sessions>,
+    retained: Arc<Retained>,
     access: Arc<AccessEnforcer>,
     share_cleanup: Arc<ShareCleanup>,
     new_routes: Arc<NewRoutes>,
@@ -90,6 +93,7 @@ impl SubscribeHandler {
         inboxes: &Arc<Inboxes>,
         limits: &Arc<InstanceLimits>,
         sessions: &Arc<Sessions>,
+        retained: &Arc<Retained>,
         access: &Arc<AccessEnforcer>,
         share_cleanup: &Arc<ShareCleanup>,
         new_routes: &Arc<NewRoutes>,
@@ -108,6 +112,7 @@ impl SubscribeHandler {
             inboxes: inboxes.clone(),
             limits: limits.clone(),
             sessions: sessions.clone(),
+            retained: retained.clone(),
             access: access.clone(),
             share_cleanup: share_cleanup.clone(),
             new_routes: new_routes.clone(),
@@ -206,8 +211,9 @@ impl SubscribeHandler {
         // The client must get its own earlier message from the store, with the retain flag.
         let published = self.unrouted.pending(Some(&connection.client_id));
         let must_wait = published.is_some() || routes.as_ref().is_some_and(PendingRoutes::must_catch_up);
-        if joined.is_empty() && steps.is_empty() && !must_wait {
-            return self.add_subscriptions(connection, user, &requests).holding(routes);
+        let repeat_check = self.prepare_repeat_check(connection, &requests);
+        if joined.is_empty() && steps.is_empty() && !must_wait && repeat_check.is_none() {
+            return self.add_subscriptions(connection, user, &requests, false).holding(routes);
         }
         let (this, connection, user) = (self.clone(), connection.clone(), user.to_vec());
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
@@ -229,7 +235,8 @@ impl SubscribeHandler {
                     return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
                 }
             }
-            this.add_subscriptions(&connection, &user, &requests).holding(routes).results().await
+            let is_repeat = OptionFuture::from(repeat_check).await == Some(true);
+            this.add_subscriptions(&connection, &user, &requests, is_repeat).holding(routes).results().await
         })))
     }
 
@@ -260,6 +267,7 @@ impl SubscribeHandler {
         connection: &Arc<Connection>,
         user: &[(String, String)],
         requests: &[SubscribeRequest],
+        is_repeat: bool,
     ) -> SubscribeProgress {
         let access_version = connection.access_version(&*self.admission);
         let max =
@@ -302,7 +310,7 @@ impl SubscribeHandler {
             }
         };
         let answers: Vec<_> = requests.iter().map(answer).collect();
-        let written = self.write_subscriptions(connection, requests, &answers, paths);
+        let written = self.write_subscriptions(connection, requests, &answers, paths, is_repeat);
         // If users or policies changed during this SUBSCRIBE, the resulting permission check may have missed the new
         // subscriptions, so check again.
         if connection.access_version(&*self.admission) != access_version {

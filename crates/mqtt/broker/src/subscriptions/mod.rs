@@ -282,6 +282,14 @@ impl Subscriptions {
         self.inner.read().options(session, filter).is_some()
     }
 
+    /// Like [`Self::is_active`], and with the same options.
+    pub(crate) fn has_identical(&self, session: &Arc<ClientSession>, new: &Subscription) -> bool {
+        self.inner
+            .read()
+            .options(session, &new.filter)
+            .is_some_and(|old| old.to_subscription(new.filter.clone()) == *new)
+    }
+
     pub(crate) fn condition_of(
         &self,
         session: &Arc<ClientSession>,

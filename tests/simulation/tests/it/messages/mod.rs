@@ -8,6 +8,7 @@ mod lookups;
 mod losses;
 mod pattern_routes;
 mod retained_order;
+mod returns;
 mod shared_wills;
 mod takeovers;
 mod unmatched;

@@ -13,6 +13,7 @@ pub(crate) mod inboxes;
 pub(crate) mod losses;
 pub(crate) mod point_to_point;
 pub(crate) mod queued_qos_0;
+pub(crate) mod repeated_subscriptions;
 pub(crate) mod republished;
 pub(crate) mod retained;
 pub(crate) mod sharing;
