@@ -131,7 +131,7 @@ impl Subscriptions {
                     && announcer.is_acknowledged(filter, folded_into(session, filter, options).as_ref())
             })
         };
-        let are_acknowledged = self.routes.scale_out.pattern_routes() && filters.all(is_acknowledged);
+        let are_acknowledged = filters.all(is_acknowledged);
         both(if are_acknowledged { None } else { announcer.announce() }, session.revocations.pending())
     }
 
@@ -334,7 +334,7 @@ impl Subscriptions {
         let used_inbox = previous.map(|previous| session.reads_from_inbox(previous.matched_qos()));
         let uses_inbox = session.reads_from_inbox(options.qos);
         let changes_condition = previous.is_some_and(|previous| previous.condition != options.condition);
-        // A switch waits for every node. Without pattern routes, the SUBACK does so in any case.
+        // A switch waits for every node. Without pattern routes, the SUBACK for a new route does so in any case.
         let overlaps = || {
             session.may_overlap_qos_0(filter)
                 && (!self.routes.scale_out.pattern_routes() || may_overlap_direct(&inner, session, filter))

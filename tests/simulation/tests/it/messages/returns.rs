@@ -78,3 +78,19 @@ fn a_repeated_subscribe_waits_for_the_route_of_one_that_was_never_acknowledged()
         c.expect_payloads(&car, &["a"])
     });
 }
+
+#[test]
+fn without_pattern_routes_a_suback_does_not_wait_for_the_routes_of_other_clients() {
+    let mut setup = Setup::default();
+    (setup.groups.filtered_feeds, setup.groups.pattern_routes) = (false, false);
+    passes(setup, |c| {
+        prepare(c);
+        let (car, other) = (c.connect(4, Connect::persistent("car")), c.connect(4, Connect::clean("other")));
+        c.freeze(5);
+        let unrelated = other.subscribe("unrelated", AtLeastOnce);
+        c.run(50);
+        let suback = car.subscribe(TOPIC, AtLeastOnce);
+        c.within(150, "the SUBACK", |_| suback.is_acked())?;
+        ensure(unrelated.code().is_none(), "a new route did not wait for the frozen node")
+    });
+}
