@@ -365,10 +365,7 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, initial_forma
         pattern_routes: config.cluster.pattern_routes,
         format_version_max: crate::rollback::format_version_max(config, initial_format),
         await_restore: config.cluster.await_restore,
-        inbox_bytes_per_snapshot: scale_to_disk(
-            GroupsConfig::default().inbox_bytes_per_snapshot,
-            &config.node.data_dir,
-        ),
+        bytes_per_snapshot: scale_to_disk(GroupsConfig::default().bytes_per_snapshot, &config.node.data_dir),
         ..GroupsConfig::default()
     }
 }

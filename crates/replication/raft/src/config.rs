@@ -26,11 +26,10 @@ pub struct GroupsConfig {
     pub disk_stall_timeout: Duration,
     /// Offline records without a session are deleted after this many milliseconds.
     pub offline_record_keep_ms: u64,
-    /// Number of log entries between two snapshots of a group. The in-memory log grows until the next snapshot. For
-    /// scale: the snapshot of a partition with 165 000 clients is about 50 MB, and one entry holds many operations.
+    /// A group takes a snapshot after this many log entries, or later if its state is large.
     pub entries_per_snapshot: u64,
-    /// An inbox group also takes a snapshot once its log has grown by this many bytes.
-    pub inbox_bytes_per_snapshot: u64,
+    /// The same threshold in bytes of log entries.
+    pub bytes_per_snapshot: u64,
     /// Maximum number of entries in a partition's feed. The leader's value applies to all replicas.
     pub feed_entries_max: u32,
     /// Limits on the retained messages of one partition.
@@ -80,7 +79,7 @@ impl Default for GroupsConfig {
             disk_stall_timeout: DISK_STALL_TIMEOUT,
             offline_record_keep_ms: 604_800_000,
             entries_per_snapshot: 5_000,
-            inbox_bytes_per_snapshot: 32 << 20,
+            bytes_per_snapshot: 32 << 20,
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
             retained: RetainedLimits::default(),
             inbox_limits: INITIAL_INBOX_LIMITS,

@@ -12,8 +12,8 @@ use crate::{
     feeds::{Feeds, follower},
     fleets::{client::FleetClient, leader as fleet_leader},
     groups::{
-        Groups, Topology, disk_watch, group::GroupError, heartbeats, leadership, maintenance, stores::AnyStores,
-        term_check::TermCheck,
+        Groups, Topology, disk_watch, group::GroupError, heartbeats, leadership, maintenance, snapshot_policy,
+        stores::AnyStores, term_check::TermCheck,
     },
     hosting::{erasure::ReplicaEraser, inbox_groups, partitions::PartitionHosting},
     identities::client::IdentityClient,
@@ -87,6 +87,7 @@ impl Replication {
                 stop.clone(),
                 metrics.clone(),
             ));
+            tasks.spawn(run_until_stopped(stop.clone(), snapshot_policy::run(groups.cluster(), groups.config())));
             tasks.spawn(maintenance::watch_cluster_group(Arc::clone(&groups), stop.clone()));
             tasks.spawn(run_until_stopped(stop.clone(), heartbeats::run(Arc::clone(&groups))));
             tasks.spawn(run_until_stopped(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));

@@ -435,21 +435,15 @@ impl GroupHandle {
 
 fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
     let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-    let snapshot_every = config.entries_per_snapshot;
-    // Snapshots are taken sooner when a test has configured an injected crash, so that the process reaches the
-    // injection points in the snapshot code.
-    #[cfg(feature = "mutants")]
-    let snapshot_every =
-        if rollcall_contracts::crash_points::is_configured() { snapshot_every.min(200) } else { snapshot_every };
     let raft = openraft::Config {
         cluster_name: "rollcall".to_owned(),
         heartbeat_interval: ms(config.heartbeat),
         election_timeout_min: ms(config.election_min),
         election_timeout_max: ms(config.election_max),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
-        max_in_snapshot_log_to_keep: snapshot_every / 10,
+        // The `snapshot_policy` module triggers snapshots and purges.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
         backoff: REPLICATION_BACKOFF.to_owned(),
-        purge_batch_size: 1024,
         enable_pre_vote: Some(true),
         // A leader sends entries before they are durable on its own disk. If it lost them in a crash and resumed its
         // term, it would reuse their indexes for other entries, and followers could not detect that. It would also

@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::{
-    Config, Raft, SnapshotPolicy,
+    Config, Raft,
     storage::{RaftLogReader as _, RaftLogStorage},
 };
 use rollcall_storage::{
@@ -296,14 +296,6 @@ impl<S: Stores> StartRaft for S {
         replica: Arc<dyn AnyReplica>,
     ) -> Result<StartedRaft, String> {
         let (log, snapshots) = self.open(group)?;
-        let config = match group.as_inbox_group() {
-            // openraft's snapshot policy counts log entries, not bytes, so an inbox group triggers its own snapshots
-            // and purges by size.
-            Some(_) => {
-                Config { snapshot_policy: SnapshotPolicy::Never, max_in_snapshot_log_to_keep: u64::MAX, ..config }
-            }
-            None => config,
-        };
         let machine = match group.as_inbox_group() {
             Some(_) => {
                 let spools = self.spool_files(group);

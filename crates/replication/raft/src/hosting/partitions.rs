@@ -10,7 +10,7 @@ use crate::{
         Groups, Topology,
         group::{Group, GroupError},
         hosted::HostedPartition,
-        maintenance,
+        maintenance, snapshot_policy,
         stores::StartRaft,
     },
     hosting::erasure::ReplicaEraser,
@@ -52,6 +52,7 @@ impl PartitionHosting {
             stop.clone(),
         );
         tasks.spawn(run);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(snapshot_policy::run(&group, groups.config())));
         let hosted = Arc::new(HostedPartition { group, proposer, tasks, stop: stop.clone() });
         hosted.tasks.spawn(maintenance::run(Arc::clone(groups), Arc::clone(&hosted), self.metrics.clone(), stop));
         groups.insert_replica(partition, &hosted);

@@ -1,22 +1,13 @@
-//! Limits the disk use of an inbox group's replica. It takes snapshots and purges the log that they cover, but purged
-//! entries stay on disk for their messages. A periodic sweep releases those that contain no needed message, and
-//! replaces those that are largely unneeded with excerpts.
+//! Limits the disk use of an inbox group's replica, whose purged log entries stay on disk for their messages. A periodic
+//! sweep releases those that contain no needed message, and replaces those that are largely unneeded with excerpts.
 
-use crate::{
-    groups::{group::GroupHandle, inbox_storage::messages::MessageStore},
-    replica::LogGrowth,
-};
-use openraft::async_runtime::watch::WatchReceiver as _;
+use crate::groups::{group::GroupHandle, inbox_storage::messages::MessageStore};
 use rollcall_storage::next_tick;
 use rollcall_types::LogIndex;
 use std::{io, time::Duration};
 
-/// How often a replica checks whether to take a snapshot or to reclaim the disk space of purged log entries.
+/// How often a replica checks whether to reclaim the disk space of purged log entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The log must grow by this multiple of the last snapshot's size before the next snapshot, so that snapshots remain a
-/// small share of disk writes.
-const LOG_TO_SNAPSHOT_RATIO: u64 = 8;
 
 /// The maximum number of purged log entries that are checked for needed messages at once. The replica cannot apply
 /// entries during that check.
@@ -27,30 +18,6 @@ const SWEEP_WRITE_BYTES: usize = 1 << 20;
 
 /// The maximum disk space that an excerpt uses beyond the bytes that the state machine counts for its messages.
 const EXCERPT_OVERHEAD_BYTES: u64 = 128;
-
-fn is_snapshot_due(growth: LogGrowth, (entries, bytes): (u64, u64)) -> bool {
-    (growth.bytes >= bytes || growth.entries >= entries)
-        && growth.bytes >= LOG_TO_SNAPSHOT_RATIO * growth.snapshot_bytes
-}
-
-/// Takes snapshots and purges the log until Raft shuts down. `snapshot_every` is in entries and in bytes.
-pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore, snapshot_every: (u64, u64)) {
-    let newest = || handle.raft.data_metrics().borrow_watched().snapshot.map_or(0, |last| last.index);
-    let mut before = newest();
-    loop {
-        next_tick(CHECK_INTERVAL).await;
-        let snapshot = newest();
-        // Keep the newer half of the entries since the previous snapshot, for followers that lag slightly.
-        if snapshot > before && handle.raft.trigger().purge_log(before.midpoint(snapshot)).await.is_err() {
-            return;
-        }
-        before = snapshot;
-        if is_snapshot_due(messages.replica.growth(), snapshot_every) && handle.raft.trigger().snapshot().await.is_err()
-        {
-            return;
-        }
-    }
-}
 
 /// Periodically reclaims the disk space of purged log entries whose messages are no longer needed. Never returns.
 pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
@@ -148,20 +115,4 @@ fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u6
     drop(applied);
     messages.archive.release_archived(&unneeded);
     Some((next, sparse))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_snapshot_is_due_by_bytes_or_by_entries_but_a_large_state_waits_for_more_log() {
-        let due = |entries, bytes, snapshot_bytes| {
-            is_snapshot_due(LogGrowth { entries, bytes, snapshot_bytes }, (5000, 32 << 20))
-        };
-        assert!(!due(4999, 31 << 20, 0));
-        assert!(due(5000, 80_000, 10_000));
-        assert!(due(32, 32 << 20, 10_000));
-        assert!(!due(100_000, 79 << 20, 10 << 20));
-    }
 }

@@ -6,6 +6,7 @@ use crate::{
     groups::{
         group::{Group, GroupError},
         inbox_storage::{cache::Cache, maintenance, messages::MessageStore, state::Inboxes},
+        snapshot_policy,
         stores::StartRaft,
     },
 };
@@ -39,17 +40,10 @@ pub(crate) async fn start(
     let group = Group::start(id, me, inboxes, clock, store, mesh, config).await?;
     let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));
     maintenance::release_unneeded(&messages);
-    let (handle, kept, snapshot_every) = (
-        Arc::clone(&group.handle),
-        Arc::clone(&messages),
-        (config.entries_per_snapshot, config.inbox_bytes_per_snapshot),
-    );
+    let (handle, kept) = (Arc::clone(&group.handle), Arc::clone(&messages));
+    let snapshots = snapshot_policy::run(&group, config);
     let upkeep = async move {
-        tokio::join!(
-            maintenance::take_snapshots(&handle, &kept, snapshot_every),
-            maintenance::sweep(&handle, &kept),
-            kept.spools.sweep(id)
-        );
+        tokio::join!(snapshots, maintenance::sweep(&handle, &kept), kept.spools.sweep(id));
     };
     Ok((group, messages, Box::pin(upkeep)))
 }
