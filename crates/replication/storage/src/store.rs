@@ -13,6 +13,7 @@ use crate::{
     health::Health,
     journal::{self, writer::Journal},
     log::{
+        database_file::DatabaseFile,
         entry_cache::EntryCache,
         group::GroupLog,
         purge::Purger,
@@ -33,7 +34,6 @@ use parking_lot::Mutex;
 use rollcall_types::GroupId;
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    fs::File,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
@@ -106,8 +106,8 @@ impl Store {
         let sync_database = match sync_database {
             Some(sync_database) => sync_database,
             None => {
-                let file = File::open(path.join("db")).map_err(io)?;
-                Box::new(move || file.sync_data())
+                let mut file = DatabaseFile::open(&path.join("db")).map_err(io)?;
+                Box::new(move || file.sync())
             }
         };
         let metrics = Arc::new(Metrics::new());

@@ -1,5 +1,6 @@
 //! Raft log storage: the entry cache, the write path and recovery.
 
+pub(crate) mod database_file;
 pub(crate) mod entry_cache;
 #[cfg(test)]
 mod failure_test;

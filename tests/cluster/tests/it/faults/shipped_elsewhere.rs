@@ -101,8 +101,10 @@ fn a_node_with_a_damaged_log_never_leads_with_it() {
             node.kill();
         }
         drop(devices);
-        let file = File::options().read(true).write(true).open(cluster.data_dir(0).join("db/db")).unwrap();
-        let length = file.metadata().unwrap().len();
+        let path = cluster.data_dir(0).join("db/db");
+        let file = File::options().read(true).write(true).open(&path).unwrap();
+        // Damage to the zeros that pad the file would have no effect.
+        let length = std::fs::read(&path).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
         if damage < 1.0 {
             // The first byte from there on that is not zero: a hole would hide the damage.
             let mut at = (length as f64 * damage) as u64;
