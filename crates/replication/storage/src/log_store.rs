@@ -62,7 +62,7 @@ impl LogStore {
         self.group.saved_term()
     }
 
-    fn queue(&self) -> &Queue {
+    fn queue(&self) -> &Arc<Queue> {
         self.journal.as_ref().map_or(&self.shared.queue, |journal| &journal.queue)
     }
 
@@ -76,11 +76,7 @@ impl LogStore {
     }
 
     pub(crate) fn push(&self, kind: WriteOpKind, permit: OwnedSemaphorePermit) -> Result<(), WriteOp> {
-        let op = WriteOp { group: Arc::clone(&self.group), kind, permit };
-        match &self.journal {
-            Some(journal) => journal.push(op),
-            None => self.shared.queue.push(op),
-        }
+        self.queue().push(WriteOp { group: Arc::clone(&self.group), kind, permit })
     }
 
     pub(crate) async fn wait_until_durable(&self, waiting: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {

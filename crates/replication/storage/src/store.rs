@@ -112,7 +112,7 @@ impl Store {
         };
         let metrics = Arc::new(Metrics::new());
         let shared = Arc::new(SharedState {
-            queue: Queue::new(),
+            queue: Arc::new(Queue::new()),
             health: Arc::new(Health::new(Arc::clone(&metrics))),
             metrics,
             writes: WritesInProgress::default(),

@@ -18,40 +18,26 @@ use std::{
     io,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
-    pin::pin,
     sync::{Arc, atomic::Ordering},
-    task::{Context, Wake, Waker},
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
-use tokio::task::yield_now;
 
 /// How often the idle journal writer checks whether enough records have become obsolete to start compaction.
 const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// State shared between the writer thread and the logs of the inbox groups.
 pub(crate) struct Journal {
-    pub(crate) queue: Queue,
+    pub(crate) queue: Arc<Queue>,
     pub(crate) index: Arc<Mutex<Index>>,
 }
 
 impl Journal {
     /// Starts the writer. It runs until the queue is closed and empty, or the store fails.
     pub(crate) fn start(appender: Appender, shared: &Arc<SharedState>) -> io::Result<(Arc<Journal>, JoinHandle<()>)> {
-        let journal = Arc::new(Journal { queue: Queue::new(), index: Arc::clone(&appender.state.index) });
+        let journal = Arc::new(Journal { queue: Arc::new(Queue::new()), index: Arc::clone(&appender.state.index) });
         let writer = Writer { shared: Arc::clone(shared), journal: Arc::clone(&journal), appender, staged: Vec::new() };
         Ok((journal, thread::Builder::new().name("rollcall-journal".to_owned()).spawn(move || writer.run())?))
-    }
-
-    /// Queues a write, or returns it if the queue is closed. The writer thread is woken only after all ready tasks have
-    /// run, so that appends for several groups that arrive in one packet share one sync.
-    pub(crate) fn push(self: &Arc<Self>, op: WriteOp) -> Result<(), WriteOp> {
-        if self.queue.push_without_waking(op)? {
-            // Polling `yield_now` once makes tokio wake the writer thread after the ready tasks have run, without
-            // suspending the caller.
-            let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
-        }
-        Ok(())
     }
 
     /// Reads the entries in `range`, up to `bytes_max` but at least one. A missing entry is an error. Blocks on disk
@@ -69,12 +55,6 @@ impl Journal {
             entries.push(location.read_entry(key)?);
         }
         Ok(entries)
-    }
-}
-
-impl Wake for Journal {
-    fn wake(self: Arc<Self>) {
-        self.queue.wake_writer();
     }
 }
 

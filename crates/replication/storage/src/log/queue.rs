@@ -10,10 +10,15 @@ use parking_lot::{Condvar, Mutex};
 use std::{
     collections::VecDeque,
     io,
+    pin::pin,
     sync::Arc,
+    task::{Context, Wake, Waker},
     time::{Duration, Instant},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    task::yield_now,
+};
 
 /// The write queue's capacity in multiples of [`UNIT_BYTES`]. Even the smallest write counts as one multiple. Callers
 /// wait while the queue is full.
@@ -128,6 +133,12 @@ pub(crate) struct DequeuedBatch {
     pub(crate) closed: bool,
 }
 
+impl Wake for Queue {
+    fn wake(self: Arc<Self>) {
+        self.not_empty.notify_one();
+    }
+}
+
 impl Queue {
     pub(crate) fn new() -> Self {
         Queue {
@@ -143,27 +154,21 @@ impl Queue {
         Arc::clone(&self.units).acquire_many_owned(units).await.ok()
     }
 
-    /// Queues a write, or returns it if the queue is closed.
-    pub(crate) fn push(&self, op: WriteOp) -> Result<(), WriteOp> {
-        if self.push_without_waking(op)? {
-            self.wake_writer();
-        }
-        Ok(())
-    }
-
-    /// Queues a write like [`Self::push`]. Returns true if the caller must wake the writer.
-    pub(crate) fn push_without_waking(&self, op: WriteOp) -> Result<bool, WriteOp> {
+    /// Queues a write, or returns it if the queue is closed. The writer thread is woken only after all ready tasks have
+    /// run, so that appends for several groups that arrive in one packet share one sync.
+    pub(crate) fn push(self: &Arc<Self>, op: WriteOp) -> Result<(), WriteOp> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(op);
         }
         let wakes = op.kind.has_waiter() || !state.is_in_short_wait;
         state.ops.push_back(op);
-        Ok(wakes)
-    }
-
-    pub(crate) fn wake_writer(&self) {
-        self.not_empty.notify_one();
+        drop(state);
+        if wakes {
+            // Polling `yield_now` once makes tokio defer the wake-up, without suspending the caller.
+            let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
+        }
+        Ok(())
     }
 
     /// Dequeues writes up to a total size of [`COMMIT_UNITS_MAX`]. If the queue is empty, blocks until `deadline`, or

@@ -41,7 +41,7 @@ pub(crate) type SyncDatabase = Box<dyn FnMut() -> io::Result<()> + Send>;
 
 /// State shared between the writer threads, the store and its handles.
 pub(crate) struct SharedState {
-    pub(crate) queue: Queue,
+    pub(crate) queue: Arc<Queue>,
     pub(crate) health: Arc<Health>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) writes: WritesInProgress,
