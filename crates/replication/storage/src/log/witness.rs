@@ -100,9 +100,9 @@ impl Witness {
     pub(crate) fn write(&mut self, revisions: impl IntoIterator<Item = (GroupId, u64)>) -> io::Result<()> {
         self.record.revisions.extend(revisions);
         self.record.sequence += 1;
-        let slot = encode(&self.record, self.directory)?;
+        let record = encode_unpadded(&self.record, self.directory)?;
         let offset = if self.slot == 0 { 0 } else { SLOT_BYTES as u64 };
-        self.file.write_all_at(&slot, offset)?;
+        self.file.write_all_at(&record, offset)?;
         self.unsynced = true;
         Ok(())
     }
@@ -125,16 +125,22 @@ impl Witness {
 /// Encodes one fixed-size block of the witness file: a little-endian length, the record with its format version and
 /// checksum, and zero padding.
 pub(crate) fn encode(statement: &WitnessRecord, directory: DirectoryId) -> io::Result<Vec<u8>> {
+    let mut slot = encode_unpadded(statement, directory)?;
+    slot.resize(SLOT_BYTES, 0);
+    Ok(slot)
+}
+
+/// Encodes the part of a block that [`decode`] reads.
+fn encode_unpadded(statement: &WitnessRecord, directory: DirectoryId) -> io::Result<Vec<u8>> {
     let body = postcard::to_allocvec(statement).map_err(io::Error::other)?;
     let sealed = checksum_scope(&directory).seal(&body);
     let length = u16::try_from(sealed.len()).map_err(io::Error::other)?;
-    let mut slot = Vec::with_capacity(SLOT_BYTES);
+    let mut slot = Vec::with_capacity(2 + sealed.len());
     slot.extend_from_slice(&length.to_le_bytes());
     slot.extend_from_slice(&sealed);
     if slot.len() > SLOT_BYTES {
         return Err(io::Error::other("too many Raft groups to fit in the witness file"));
     }
-    slot.resize(SLOT_BYTES, 0);
     Ok(slot)
 }
 
