@@ -12,13 +12,14 @@ use crate::{
     payload,
 };
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
 use openraft::{
     AnyError, OptionalSend, RPCTypes,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
-    network::{RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
+    network::{RPCOption, RaftNetworkFactory, stream_append_sequential, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use rollcall_contracts::{CallError, PeerLinks};
@@ -27,7 +28,7 @@ use rollcall_storage::{LogId, Snapshot, StoredMembership, TypeConfig, Vote};
 use rollcall_types::{GroupId, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
-    future::Future,
+    future::{Future, ready},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -161,6 +162,21 @@ impl PeerClient {
     }
 }
 
+type AppendResponses<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
+/// Omits each response that repeats the previous match index. One follows every commit, for the empty append that
+/// announces it, and would run the leader's Raft core for nothing. openraft's acknowledgements are cumulative, and each
+/// heartbeat and probe has a stream of its own.
+fn omit_repeated_matches(responses: AppendResponses<'_>) -> AppendResponses<'_> {
+    let mut previous: Option<Option<LogId>> = None;
+    Box::pin(responses.filter(move |response| {
+        ready(match response {
+            Ok(Ok(matched)) => previous.replace(*matched) != Some(*matched),
+            _ => true,
+        })
+    }))
+}
+
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = Vec<u8>;
 
@@ -187,6 +203,18 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let _still_away = tokio::time::timeout(LINK_WAIT_TIMEOUT, self.until_reachable()).await;
         }
         answer
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResponses<'s>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        let responses = stream_append_sequential::<TypeConfig, Self, S>(self, input, option);
+        Box::pin(responses.map_ok(omit_repeated_matches))
     }
 
     async fn vote(
@@ -252,5 +280,23 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.call(Kind::RaftTransferLeader, 0, &request, RPCTypes::TransferLeader, option.hard_ttl()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::stream;
+    use openraft::{raft::StreamAppendError, vote::RaftLeaderId as _};
+    use rollcall_storage::LeaderId;
+
+    #[tokio::test]
+    async fn the_leader_receives_the_first_response_all_progress_and_conflicts() {
+        let id = |index| LogId::new(LeaderId::new(1, 1).to_committed(), index);
+        let conflict: StreamAppendResult<TypeConfig> = Err(StreamAppendError::Conflict(id(2)));
+        let sent = [Ok(None), Ok(None), Ok(Some(id(1))), Ok(Some(id(1))), Ok(Some(id(2))), conflict.clone()];
+        let responses = omit_repeated_matches(stream::iter(sent.map(Ok)).boxed());
+        let received: Vec<_> = responses.map(Result::unwrap).collect().await;
+        assert_eq!(received, [Ok(None), Ok(Some(id(1))), Ok(Some(id(2))), conflict]);
     }
 }
