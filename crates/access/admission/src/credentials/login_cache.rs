@@ -1,11 +1,11 @@
 //! A bounded cache for the results of password checks, so that most logins need no password hash.
 //!
-//! The cache key is a SHA-256 hash of a random per-process key and the credentials. Attackers therefore cannot
-//! construct collisions, and no password is stored.
+//! The cache key is a 128-bit SipHash-2-4 of the credentials under a random key. Neither leaves the process, so
+//! attackers cannot construct collisions, and no password is stored.
 
 use parking_lot::RwLock;
 use rand::RngCore;
-use sha2::{Digest, Sha256};
+use siphasher::sip128::{Hasher128 as _, SipHasher24};
 use std::{
     collections::{HashMap, VecDeque},
     hash::{BuildHasherDefault, Hash, Hasher},
@@ -19,7 +19,7 @@ const SHARD_MAX: usize = ENTRIES_MAX / SHARDS;
 const SECOND_CHANCES_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CacheKey(pub(super) [u8; 32]);
+pub(crate) struct CacheKey([u8; 16]);
 
 impl Hash for CacheKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
@@ -39,17 +39,15 @@ struct Shard<V> {
 }
 
 pub(crate) struct LoginCache<V> {
-    keyed_hasher: Sha256,
+    keyed_hasher: SipHasher24,
     shards: Vec<RwLock<Shard<V>>>,
 }
 
 impl<V> Default for LoginCache<V> {
     fn default() -> Self {
-        // The key fills exactly one SHA-256 block, so it is compressed only once.
-        let mut key = [0_u8; 64];
+        let mut key = [0_u8; 16];
         rand::rng().fill_bytes(&mut key);
-        let mut keyed_hasher = Sha256::new();
-        keyed_hasher.update(key);
+        let keyed_hasher = SipHasher24::new_with_key(&key);
         let shard = |_| RwLock::new(Shard { entries: HashMap::default(), order: VecDeque::new() });
         LoginCache { keyed_hasher, shards: (0..SHARDS).map(shard).collect() }
     }
@@ -58,20 +56,20 @@ impl<V> Default for LoginCache<V> {
 impl<V> LoginCache<V> {
     /// Returns the cache key for an `Authorization` header value.
     pub(crate) fn header_key(&self, header: &[u8]) -> CacheKey {
-        let mut hash = self.keyed_hasher.clone();
-        hash.update(b"H");
-        hash.update(header);
-        CacheKey(hash.finalize().into())
+        let mut hash = self.keyed_hasher;
+        // No user name has this length.
+        hash.write_u64(u64::MAX);
+        hash.write(header);
+        CacheKey(hash.finish128().as_bytes())
     }
 
     /// Returns the cache key for a user name and password.
     pub(crate) fn credentials_key(&self, username: &str, password: &[u8]) -> CacheKey {
-        let mut hash = self.keyed_hasher.clone();
-        hash.update(b"C");
-        hash.update((username.len() as u64).to_be_bytes());
-        hash.update(username);
-        hash.update(password);
-        CacheKey(hash.finalize().into())
+        let mut hash = self.keyed_hasher;
+        hash.write_u64(username.len() as u64);
+        hash.write(username.as_bytes());
+        hash.write(password);
+        CacheKey(hash.finish128().as_bytes())
     }
 
     /// Reads an entry under a read lock, and marks it as recently used.
@@ -122,7 +120,7 @@ impl<V> LoginCache<V> {
     }
 
     fn shard(&self, key: &CacheKey) -> &RwLock<Shard<V>> {
-        &self.shards[usize::from(key.0[31]) % SHARDS]
+        &self.shards[usize::from(key.0[15]) % SHARDS]
     }
 }
 
@@ -147,9 +145,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_key_depends_on_the_cache_and_on_each_field() {
+        let (cache, other) = (LoginCache::<()>::default(), LoginCache::<()>::default());
+        let key = cache.credentials_key("ab", b"c");
+        assert!(key == cache.credentials_key("ab", b"c"));
+        assert!(key != other.credentials_key("ab", b"c"));
+        assert!(key != cache.credentials_key("a", b"bc") && key != cache.credentials_key("ab", b"c\0"));
+        assert!(cache.header_key(b"abc") != cache.credentials_key("", b"abc"));
+    }
+
+    #[test]
     fn a_full_shard_evicts_its_oldest_unused_entry() {
         let key = |number: usize| {
-            let mut bytes = [0; 32];
+            let mut bytes = [0; 16];
             bytes[..size_of::<usize>()].copy_from_slice(&number.to_ne_bytes());
             CacheKey(bytes)
         };

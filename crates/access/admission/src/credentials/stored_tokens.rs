@@ -1,10 +1,10 @@
-//! Verifies API tokens. Like a cached password, a known token costs one SHA-256 block and no allocation.
+//! Verifies API tokens. Like a cached password, a known token costs one keyed hash and no allocation.
 
 use crate::{
     accounts::{UserSource, contract_role},
     credentials::{
         api_token::{constant_time_eq, parse_bearer},
-        login_cache::{CacheKey, LoginCache},
+        login_cache::LoginCache,
     },
 };
 use rollcall_contracts::{Account, AccountOrigin};
@@ -21,23 +21,23 @@ struct VerifiedToken {
     valid_until: Option<ClusterTime>,
 }
 
-/// Keyed by the hash of a token's secret. Only verified tokens are inserted, so a caller cannot choose the keys.
+/// Keyed by the `Authorization` header. Only verified tokens are inserted.
 #[derive(Default)]
 pub(crate) struct StoredTokens(LoginCache<VerifiedToken>);
 
 impl StoredTokens {
     pub(crate) fn authenticate(&self, users: &dyn UserSource, authorization: &[u8]) -> Option<Arc<Account>> {
-        let (id, hash) = parse_bearer(authorization).filter(|_| users.is_available())?;
+        let key = users.is_available().then(|| self.0.header_key(authorization))?;
         // Read before the token, so that a concurrent deletion invalidates the new entry.
         let version = users.version();
         let is_ahead = |time: Option<ClusterTime>| time.is_none_or(|at| users.now() < at);
         let if_current = |entry: &VerifiedToken| {
-            let has_id = entry.account.api_token.as_ref().is_some_and(|token| token.id == id);
-            (has_id && entry.version == version && is_ahead(entry.valid_until)).then(|| Arc::clone(&entry.account))
+            (entry.version == version && is_ahead(entry.valid_until)).then(|| Arc::clone(&entry.account))
         };
-        if let Some(account) = self.0.get(&CacheKey(hash), if_current).flatten() {
+        if let Some(account) = self.0.get(&key, if_current).flatten() {
             return Some(account);
         }
+        let (id, hash) = parse_bearer(authorization)?;
         let (token, deadline) = users.token(id)?;
         if !constant_time_eq(&token.secret_hash, &hash) || !is_ahead(deadline) {
             return None;
@@ -50,7 +50,7 @@ impl StoredTokens {
             ..holder
         });
         let valid_until = deadline.map(|at| at.min(users.now().plus_ms(DEADLINE_CACHE_MS)));
-        self.0.insert(CacheKey(hash), VerifiedToken { account: Arc::clone(&account), version, valid_until });
+        self.0.insert(key, VerifiedToken { account: Arc::clone(&account), version, valid_until });
         Some(account)
     }
 }
