@@ -118,7 +118,11 @@ impl Route {
 
     /// Returns true if the endpoint's handler serves this method. OPTIONS is handled separately for all endpoints.
     pub fn handles_method(self, method: &Method) -> bool {
-        *method != Method::OPTIONS && self.methods().split(", ").any(|name| name == method.as_str())
+        match self.methods() {
+            POST_METHODS => *method == Method::POST,
+            READ_METHODS => matches!(*method, Method::GET | Method::HEAD),
+            _ => matches!(*method, Method::GET | Method::POST | Method::HEAD),
+        }
     }
 }
 
@@ -163,6 +167,20 @@ fn segment_between<'a>(path: &'a str, before: &str, behind: &str) -> Option<&'a 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_route_handles_the_methods_that_it_announces() {
+        for route in ROUTES {
+            assert!(!route.handles_method(&Method::OPTIONS));
+            for method in [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE] {
+                assert_eq!(
+                    route.handles_method(&method),
+                    route.methods().contains(method.as_str()),
+                    "{route:?} {method}"
+                );
+            }
+        }
+    }
 
     #[test]
     fn each_route_accepts_only_its_allowed_methods() {

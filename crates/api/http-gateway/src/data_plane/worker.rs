@@ -21,7 +21,7 @@ use crate::{
     response::{JSON, uncached_response},
     route::{OPENAPI_PATH, READ_METHODS, Route, STATUS_METHODS},
 };
-use actix_http::{ConnectionType, Method, Request, Response, StatusCode};
+use actix_http::{ConnectionType, Method, Request, Response, StatusCode, header::HeaderName};
 use actix_web::dev::{Service, ServiceFactory};
 use bytes::Bytes;
 use rollcall_cluster::Network;
@@ -238,7 +238,8 @@ impl WorkerThread {
 
 /// Returns the caller's W3C Trace Context header.
 fn traceparent(request: &Request) -> Option<&str> {
-    request.head().headers().get("traceparent").and_then(|value| value.to_str().ok())
+    static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+    request.head().headers().get(&TRACEPARENT).and_then(|value| value.to_str().ok())
 }
 
 pub fn into_buffered(response: Response<Bytes>) -> Response<Body> {

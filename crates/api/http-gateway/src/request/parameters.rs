@@ -105,6 +105,9 @@ pub(crate) fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
 
 /// Parses the optional query parameter `client_id`.
 pub fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<ClientId>, BadParameter> {
+    if query.is_none() {
+        return Ok(None);
+    }
     let parameters = Parameters::parse(query, &["client_id"], false)?;
     let text = parameters.get("client_id");
     text.map(|text| parse_client_id(text, bytes_max).map_err(BadParameter::ClientId)).transpose()
