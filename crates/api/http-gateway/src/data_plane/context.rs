@@ -3,7 +3,7 @@
 use crate::{
     call_limit::CallLimit,
     config::{Dependencies, PublishLimits},
-    data_plane::status_batcher::StatusBatcher,
+    data_plane::{position_headers::PositionHeaders, status_batcher::StatusBatcher},
     error_response::Problem,
     events::{
         access::{check_alert_access, check_presence_access, check_read_all_access},
@@ -43,6 +43,7 @@ pub struct Worker {
     pub write_limits: WriteLimits,
     pub(crate) request_metrics: RequestMetrics,
     pub(crate) batcher: StatusBatcher,
+    pub(crate) position_headers: PositionHeaders,
 }
 
 /// Limits for the publish, call and keep-alive endpoints.

@@ -7,6 +7,7 @@ mod context;
 pub(crate) mod events;
 pub mod fleets;
 pub(crate) mod keep_alive;
+mod position_headers;
 pub mod presence;
 pub mod publish;
 pub mod publish_parameters;

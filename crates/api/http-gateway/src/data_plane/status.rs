@@ -47,7 +47,7 @@ pub(crate) async fn handle(
             // Boxed, so that the future of an unrestricted query stays small.
             Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
         }
-        return Ok(status_response(&worker.batcher.status(client_id).await?));
+        return Ok(status_response(worker, &worker.batcher.status(client_id).await?));
     };
     *waited = true;
     let _permit = worker.long_poll_permits.try_acquire().ok_or_else(|| worker.request_metrics.reject_long_poll())?;
@@ -60,17 +60,18 @@ pub(crate) async fn handle(
     let account = authentication::authenticate(&worker.deps, request).await?;
     worker.check_query_permission(&account, connecting_as.as_ref(), request)?;
     Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
-    Ok(status_response(&answer))
+    Ok(status_response(worker, &answer))
 }
 
-fn status_response(answer: &OnlineStatus) -> Response<Bytes> {
+fn status_response(worker: &Worker, answer: &OnlineStatus) -> Response<Bytes> {
     let body = Bytes::from_static(if answer.online { ONLINE } else { OFFLINE });
     let mut response = Response::with_body(StatusCode::OK, body);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(PARTITION, HeaderValue::from(answer.partition.0));
-    headers.insert(INDEX, HeaderValue::from(answer.index.0));
+    let [partition, index] = worker.position_headers.format(answer.partition, answer.index);
+    headers.insert(PARTITION, partition);
+    headers.insert(INDEX, index);
     if let Some(epoch) = answer.epoch {
         headers.insert(EPOCH, HeaderValue::from(epoch.0));
     }

@@ -11,7 +11,8 @@ use crate::{
     call_limit::CallLimit,
     config::{Dependencies, GatewayConfig},
     data_plane::{
-        batch, call, clients, events, fleets, keep_alive, presence, publish, status, status_batcher::StatusBatcher,
+        batch, call, clients, events, fleets, keep_alive, position_headers::PositionHeaders, presence, publish, status,
+        status_batcher::StatusBatcher,
     },
     error_response::{Problem, options},
     events::streams::StreamPool,
@@ -120,6 +121,7 @@ impl WorkerFactory {
             write_limits: self.write_limits.clone(),
             request_metrics: RequestMetrics::new(),
             batcher: StatusBatcher::open(Arc::clone(&parts.presence)),
+            position_headers: PositionHeaders::default(),
         }
     }
 }
