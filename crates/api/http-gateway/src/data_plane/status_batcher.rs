@@ -8,12 +8,15 @@ use rollcall_types::ClientId;
 use std::{
     cell::{Cell, RefCell},
     collections::HashMap,
+    future::poll_fn,
+    hash::{BuildHasherDefault, Hasher},
     pin::pin,
     rc::Rc,
     sync::Arc,
+    task::{Poll, Waker},
     time::{Duration, Instant},
 };
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 
 /// Minimum interval between two checks for expired deadlines.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
@@ -32,17 +35,48 @@ pub(crate) struct StatusBatcher {
 
 struct Queries {
     presence: Arc<dyn PresenceStore>,
-    /// By ticket. A request whose sender is dropped queries the store by itself.
-    pending: RefCell<HashMap<u64, PendingQuery>>,
+    /// By ticket. Each request removes its own entry.
+    pending: RefCell<HashMap<u64, PendingQuery, BuildHasherDefault<TicketHasher>>>,
     /// These have consecutive tickets.
     unsubmitted: RefCell<Vec<StatusQuery>>,
     has_unsubmitted: Notify,
 }
 
+#[derive(Default)]
 struct PendingQuery {
-    /// `None` until the query is submitted.
+    /// `None` before the query is submitted and after it has ended.
     deadline: Option<Instant>,
-    reply: oneshot::Sender<StatusResult>,
+    outcome: Option<Outcome>,
+    waker: Option<Waker>,
+}
+
+enum Outcome {
+    Result(StatusResult),
+    /// The store accepts no batch, so the request queries it by itself.
+    Declined,
+}
+
+impl PendingQuery {
+    fn finish(&mut self, outcome: Outcome) {
+        (self.deadline, self.outcome) = (None, Some(outcome));
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+/// Fibonacci hashing, which is enough because clients cannot choose a ticket.
+#[derive(Default)]
+struct TicketHasher(u64);
+
+impl Hasher for TicketHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.first_chunk().copied().map_or(0, u64::from_ne_bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
 }
 
 /// Sends query results from any thread to the worker thread. Every queued batch of results answers pending queries, so
@@ -68,8 +102,6 @@ impl StatusBatcher {
     /// Returns the client's status from a linearizable read.
     pub(crate) async fn status(&self, client_id: ClientId) -> StatusResult {
         let (queries, ticket) = (&*self.queries, self.next_ticket.replace(self.next_ticket.get() + 1));
-        let (reply, result) = oneshot::channel();
-        queries.pending.borrow_mut().insert(ticket, PendingQuery { deadline: None, reply });
         let _entry = PendingQueryGuard { queries, ticket };
         if queries.unsubmitted.borrow().is_empty() {
             // The task runs after the connections that are ready now.
@@ -77,9 +109,18 @@ impl StatusBatcher {
         }
         let query = StatusQuery { client_id: client_id.clone(), ticket, span: trace::current_span() };
         queries.unsubmitted.borrow_mut().push(query);
-        match result.await {
-            Ok(result) => result,
-            Err(_) => queries.presence.status(client_id).await,
+        let outcome = poll_fn(|context| {
+            let mut pending = queries.pending.borrow_mut();
+            let query = pending.entry(ticket).or_default();
+            if let Some(outcome) = query.outcome.take() {
+                return Poll::Ready(outcome);
+            }
+            query.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+            Poll::Pending
+        });
+        match outcome.await {
+            Outcome::Result(result) => result,
+            Outcome::Declined => queries.presence.status(client_id).await,
         }
     }
 }
@@ -135,10 +176,10 @@ impl Queries {
         let deadline = self.presence.submit_status_queries(queries, receiver);
         let mut pending = self.pending.borrow_mut();
         for ticket in tickets {
-            if deadline.is_none() {
-                pending.remove(&ticket);
-            } else if let Some(query) = pending.get_mut(&ticket) {
-                query.deadline = deadline;
+            match pending.get_mut(&ticket) {
+                Some(query) if deadline.is_none() => query.finish(Outcome::Declined),
+                Some(query) => query.deadline = deadline,
+                None => {}
             }
         }
         deadline
@@ -147,8 +188,8 @@ impl Queries {
     fn complete(&self, results: ResultBatch) {
         let mut pending = self.pending.borrow_mut();
         for (ticket, result) in results {
-            if let Some(query) = pending.remove(&ticket) {
-                let _ = query.reply.send(result);
+            if let Some(query) = pending.get_mut(&ticket) {
+                query.finish(Outcome::Result(result));
             }
         }
     }
@@ -156,8 +197,8 @@ impl Queries {
     /// Fails the queries whose deadline has passed, and returns the time of the next check.
     fn expire(&self, now: Instant) -> Option<Instant> {
         let mut pending = self.pending.borrow_mut();
-        for (_, query) in pending.extract_if(|_, query| query.deadline.is_some_and(|deadline| deadline <= now)) {
-            let _ = query.reply.send(Err(StatusError::NoQuorum));
+        for query in pending.values_mut().filter(|query| query.deadline.is_some_and(|deadline| deadline <= now)) {
+            query.finish(Outcome::Result(Err(StatusError::NoQuorum)));
         }
         pending.values().filter_map(|query| query.deadline).min().map(|next| next.max(now + SWEEP_INTERVAL))
     }
