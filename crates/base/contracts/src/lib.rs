@@ -29,6 +29,7 @@ mod rebalance;
 mod scale_out;
 mod statistics;
 pub mod trace;
+mod when_woken;
 
 pub use access::account::{Account, AccountOrigin, Role};
 pub use access::authenticator::{
@@ -130,3 +131,4 @@ pub use rollcall_retained::{ListedMessage, RetainedCursor, RetainedListing, Reta
 pub use rollcall_routing::{ConditionCheck, filter_matches};
 pub use scale_out::ScaleOut;
 pub use statistics::{ClusterStatistics, FleetHistory, FleetSample, Load, Statistics, StatisticsQuery};
+pub use when_woken::WhenWoken;
