@@ -16,6 +16,7 @@ use crate::{
 use actix_http::{ConnectionType, Extensions, HttpService, Protocol, Request, Response};
 use actix_web::dev::{Server, Service, ServiceFactory, fn_factory, fn_service};
 use futures_util::{FutureExt, TryFutureExt, future::LocalBoxFuture};
+use rollcall_contracts::WhenWoken;
 use rollcall_quota::{FileBudget, SocketKind};
 use rollcall_tls::Certificates;
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
@@ -92,7 +93,7 @@ where
             let signal = signal.clone();
             let shutdown: ShutdownSignal = Box::new(move || {
                 let signal = signal.clone();
-                async move { signal.notified().await }.boxed_local()
+                WhenWoken::new(async move { signal.notified().await }).boxed_local()
             });
             Acceptor::start(
                 settings,
@@ -211,7 +212,7 @@ impl Acceptor {
         tokio::select! {
             biased;
             () = self.serve(stream, Rc::clone(&connection)) => {}
-            () = connection.evicted() => {}
+            () = WhenWoken::new(connection.evicted()) => {}
             () = connection.free_a_slot() => {}
         }
         connection.release();
