@@ -6,6 +6,7 @@ use rollcall_quota::{FileBudget, FileCharge, SocketKind};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
+    ops::Bound,
     rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
@@ -65,28 +66,53 @@ struct State {
     /// The connections that wait for a device call.
     held: usize,
     last_id: u64,
-    idle: BTreeMap<IdleKey, (Phase, Arc<Eviction>)>,
+    /// Has every idle connection. Requests leave their entry outdated, and an eviction corrects those that it meets.
+    idle: BTreeMap<IdleKey, Arc<Eviction>>,
 }
 
 #[derive(Default)]
 struct Eviction {
     requested: Notify,
     cause: Mutex<Option<Shortage>>,
+    /// Never locked before the port's state.
+    activity: Mutex<Activity>,
+}
+
+#[derive(Default)]
+struct Activity {
+    /// Since when the connection has been idle. `None` while it is busy.
+    idle: Option<(Instant, Phase)>,
+    /// The time in its [`IdleKey`], if it has an entry.
+    listed_at: Option<Instant>,
 }
 
 impl State {
     /// Asks the longest-idle connection to close. Returns false if none may be evicted.
     fn evict(&mut self, shortage: Shortage) -> bool {
-        let now = Instant::now();
-        let oldest = self
-            .idle
-            .iter()
-            .find(|((since, id), (phase, _))| *since + phase.grace(shortage, *id == self.last_id) <= now);
-        let key = oldest.map(|(key, _)| *key);
-        let Some((_, eviction)) = key.and_then(|key| self.idle.remove(&key)) else { return false };
-        *eviction.cause.lock() = Some(shortage);
-        eviction.requested.notify_one();
-        true
+        let (now, last_id, mut after) = (Instant::now(), self.last_id, Bound::<IdleKey>::Unbounded);
+        let must_stay = |(listed_at, id): IdleKey, activity: &Activity| {
+            activity
+                .idle
+                .is_some_and(|(since, phase)| since == listed_at && since + phase.grace(shortage, id == last_id) > now)
+        };
+        loop {
+            // Later entries are of connections that became idle during this search.
+            let mut entries = self.idle.range((after, Bound::Unbounded)).take_while(|(key, _)| key.0 <= now);
+            let found = entries.find(|(key, eviction)| !must_stay(**key, &eviction.activity.lock()));
+            let Some((key, eviction)) = found.map(|(key, eviction)| (*key, Arc::clone(eviction))) else { return false };
+            after = Bound::Excluded(key);
+            self.idle.remove(&key);
+            let mut activity = eviction.activity.lock();
+            activity.listed_at = None;
+            let Some((since, _)) = activity.idle else { continue };
+            if since == key.0 && !must_stay(key, &activity) {
+                *eviction.cause.lock() = Some(shortage);
+                eviction.requested.notify_one();
+                return true;
+            }
+            activity.listed_at = Some(since);
+            self.idle.insert((since, key.1), Arc::clone(&eviction));
+        }
     }
 }
 
@@ -197,7 +223,7 @@ impl Connection {
         self.record_progress();
         self.phase.set(Phase::KeepAlive);
         if self.busy_guards.replace(self.busy_guards.get() + 1) == 0 {
-            self.limit.state.lock().idle.remove(&self.key());
+            self.eviction.activity.lock().idle = None;
         }
         BusyGuard(Rc::clone(self))
     }
@@ -207,7 +233,7 @@ impl Connection {
         loop {
             self.eviction.requested.notified().await;
             let mut state = self.limit.state.lock();
-            if self.busy_guards.get() == 0 && !state.idle.contains_key(&self.key()) {
+            if self.busy_guards.get() == 0 && self.eviction.activity.lock().listed_at.is_none() {
                 return;
             }
             // The client became active after it was chosen.
@@ -229,7 +255,9 @@ impl Connection {
         if self.charge.take().is_some() {
             let mut state = self.limit.state.lock();
             state.open -= 1;
-            state.idle.remove(&self.key());
+            if let Some(listed_at) = self.eviction.activity.lock().listed_at.take() {
+                state.idle.remove(&(listed_at, self.id));
+            }
         }
     }
 
@@ -254,11 +282,14 @@ impl Connection {
         if self.charge.borrow().is_none() {
             return;
         }
-        self.limit.state.lock().idle.insert(self.key(), (self.phase.get(), Arc::clone(&self.eviction)));
-    }
-
-    fn key(&self) -> IdleKey {
-        (self.idle_since.get(), self.id)
+        let since = self.idle_since.get();
+        let mut activity = self.eviction.activity.lock();
+        activity.idle = Some((since, self.phase.get()));
+        if activity.listed_at.is_none() {
+            activity.listed_at = Some(since);
+            drop(activity);
+            self.limit.state.lock().idle.insert((since, self.id), Arc::clone(&self.eviction));
+        }
     }
 }
 
@@ -298,6 +329,17 @@ mod tests {
     fn the_longest_idle_connection_is_evicted() {
         let (limit, connections) = full_port();
         drop(connections[0].mark_busy());
+        assert!(limit.admit().is_some());
+        assert_eq!(evicted(&connections), [false, true]);
+    }
+
+    #[test]
+    fn a_connection_that_was_busy_during_an_eviction_can_be_evicted_later() {
+        let (limit, connections) = full_port();
+        let [_first, second] = connections.each_ref().map(Connection::mark_busy);
+        assert!(limit.admit().is_none());
+        drop(second);
+        drop(connections[1].mark_busy());
         assert!(limit.admit().is_some());
         assert_eq!(evicted(&connections), [false, true]);
     }
