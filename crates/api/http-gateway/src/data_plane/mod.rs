@@ -1,6 +1,7 @@
 //! The data plane: the HTTP endpoints that applications call, one per file. Requests enter at `worker.rs`.
 
 pub(crate) mod batch;
+mod batch_admission;
 pub mod call;
 pub(crate) mod clients;
 mod context;

@@ -17,8 +17,9 @@ use actix_http::{
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use bytes::Bytes;
-use rollcall_contracts::OnlineStatus;
-use std::pin::pin;
+use rollcall_contracts::{Account, OnlineStatus, QuotaRefusal};
+use rollcall_types::ClientId;
+use std::{pin::pin, sync::Arc};
 
 const ONLINE: &[u8] = br#"{"online":true}"#;
 const OFFLINE: &[u8] = br#"{"online":false}"#;
@@ -40,9 +41,9 @@ pub(crate) async fn handle(
     let query = request.uri().query();
     let connecting_as = query_client_id(query, worker.client_id_bytes_max)?;
     let wait = parse_long_poll(query)?;
-    worker.check_query_permission(&account, connecting_as.as_ref(), request)?;
+    authorize(worker, &account, connecting_as.as_ref(), request)?;
     let Some(LongPoll { online, timeout }) = wait else {
-        worker.deps.admission.charge(1)?;
+        charge(worker)?;
         if is_limited(&worker.deps, &account) {
             // Boxed, so that the future of an unrestricted query stays small.
             Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
@@ -61,6 +62,30 @@ pub(crate) async fn handle(
     worker.check_query_permission(&account, connecting_as.as_ref(), request)?;
     Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
     Ok(status_response(worker, &answer))
+}
+
+fn authorize(
+    worker: &Worker,
+    account: &Arc<Account>,
+    connecting_as: Option<&ClientId>,
+    request: &Request,
+) -> Result<(), Problem> {
+    let check = || worker.check_query_permission(account, connecting_as, request);
+    match worker.batcher.admission() {
+        // The decision also depends on the caller's client id, if it has one.
+        Some(mut batch) if connecting_as.is_none() && authentication::certificate_client_id(request).is_none() => {
+            let version = worker.deps.admission.authentication_version();
+            batch.authorize(account, authentication::source_address(request), version, check)
+        }
+        _ => check(),
+    }
+}
+
+fn charge(worker: &Worker) -> Result<(), QuotaRefusal> {
+    match worker.batcher.admission() {
+        Some(mut batch) => batch.charge(&worker.deps.admission),
+        None => worker.deps.admission.charge(1),
+    }
 }
 
 fn status_response(worker: &Worker, answer: &OnlineStatus) -> Response<Bytes> {

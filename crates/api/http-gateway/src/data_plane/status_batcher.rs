@@ -2,11 +2,12 @@
 //! the rest of a query. The worker therefore reads all requests that are ready, and then submits their queries together.
 //! The results return in batches too. No query waits for a timer or for a later request.
 
+use crate::data_plane::batch_admission::BatchAdmission;
 use actix_web::rt;
 use rollcall_contracts::{OnlineStatus, PresenceStore, StatusError, StatusQuery, StatusReceiver, trace};
 use rollcall_types::ClientId;
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, RefCell, RefMut},
     collections::HashMap,
     future::poll_fn,
     hash::{BuildHasherDefault, Hasher},
@@ -40,6 +41,7 @@ struct Queries {
     /// These have consecutive tickets.
     unsubmitted: RefCell<Vec<StatusQuery>>,
     has_unsubmitted: Notify,
+    admission: RefCell<BatchAdmission>,
 }
 
 #[derive(Default)]
@@ -94,9 +96,14 @@ impl StatusReceiver for ResultSender {
 impl StatusBatcher {
     /// Creates a batcher and spawns its task on the current worker thread.
     pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> StatusBatcher {
-        let (pending, unsubmitted, has_unsubmitted) = Default::default();
-        let queries = Rc::new(Queries { presence, pending, unsubmitted, has_unsubmitted });
+        let (pending, unsubmitted, has_unsubmitted, admission) = Default::default();
+        let queries = Rc::new(Queries { presence, pending, unsubmitted, has_unsubmitted, admission });
         StatusBatcher { task: rt::spawn(Rc::clone(&queries).run()), queries, next_ticket: Cell::new(0) }
+    }
+
+    /// Returns `None` before the first query of a batch, because only a submission ends the batch.
+    pub(crate) fn admission(&self) -> Option<RefMut<'_, BatchAdmission>> {
+        (!self.queries.unsubmitted.borrow().is_empty()).then(|| self.queries.admission.borrow_mut())
     }
 
     /// Returns the client's status from a linearizable read.
@@ -171,6 +178,7 @@ impl Queries {
 
     /// Submits the collected queries, and returns their deadline.
     fn submit(&self, receiver: &Arc<dyn StatusReceiver>) -> Option<Instant> {
+        drop(self.admission.take());
         let queries = self.unsubmitted.take();
         let tickets = queries.first()?.ticket..=queries.last()?.ticket;
         let deadline = self.presence.submit_status_queries(queries, receiver);
