@@ -5,6 +5,7 @@ use crate::{
     config::{COMMIT_WAIT_MS_MAX, GroupsConfig, READ_ATTEMPT_TIMEOUT, REPLICATION_BACKOFF},
     groups::{
         network::{Network, OutboundState},
+        quorum::is_quorum_by,
         stores::{SavedTerm, StartRaft},
         violations::Violations,
     },
@@ -236,7 +237,15 @@ impl GroupHandle {
     pub fn is_voter(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        metrics.membership_config.membership().voter_ids().any(|id| id == self.me.0)
+        metrics.membership_config.membership().get_joint_config().iter().any(|set| set.contains(&self.me.0))
+    }
+
+    /// Returns true if this node and `other` are a quorum of the current voters.
+    pub(crate) fn forms_quorum_with(&self, other: Option<NodeId>) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let voter_sets = metrics.membership_config.membership().get_joint_config();
+        is_quorum_by(voter_sets, |id: &u64| *id == self.me.0 || Some(NodeId(*id)) == other)
     }
 
     /// Returns all members, including learners.

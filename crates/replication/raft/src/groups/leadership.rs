@@ -68,6 +68,9 @@ async fn request_election(groups: &Groups, handle: &GroupHandle) {
 /// Returns true if a quorum responds to a probe: a request for the Raft terms of no groups, which needs no disk access.
 /// Even a voter with a later term counts, because it can depose this leader only if appends keep being sent to it.
 async fn is_quorum_reachable(groups: &Groups, handle: &GroupHandle) -> bool {
+    if handle.forms_quorum_with(None) {
+        return true;
+    }
     let (voters, no_terms) = (handle.voter_sets(), BTreeMap::new());
     let mut answers: FuturesUnordered<_> =
         other_voters(handle).into_iter().map(|peer| term_check::request_saved_terms(groups, peer, &no_terms)).collect();

@@ -5,8 +5,12 @@ use std::collections::BTreeSet;
 
 /// Returns true if `confirmed` contains a majority of each voter set.
 pub(crate) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], confirmed: &BTreeSet<NodeId>) -> bool {
+    is_quorum_by(voter_sets, |voter| confirmed.contains(voter))
+}
+
+pub(crate) fn is_quorum_by<T>(voter_sets: &[BTreeSet<T>], has_confirmed: impl Fn(&T) -> bool) -> bool {
     !voter_sets.is_empty()
-        && voter_sets.iter().all(|set| set.intersection(confirmed).count() * 2 > set.len() && !set.is_empty())
+        && voter_sets.iter().all(|set| set.iter().filter(|voter| has_confirmed(voter)).count() * 2 > set.len())
 }
 
 #[cfg(test)]

@@ -16,13 +16,13 @@
 //! `docs/decisions/0004-read-points-by-term-check.md` has the full argument.
 
 use crate::{
-    groups::{Groups, quorum::is_quorum, term_check::TermCheck},
+    groups::{Groups, term_check::TermCheck},
     replica::AppliedPosition,
 };
 use futures_util::future::join_all;
 use rollcall_contracts::mutants::Mutant;
 use rollcall_types::{GroupId, NodeId};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// A request for the read point of one group.
@@ -84,20 +84,18 @@ impl ReadPoints {
         if is_stuck || handle.log.saved_term() != term || ask.saved_term.is_some_and(|saved| saved > term) {
             return ReadPointResult::Unavailable;
         }
-        let mut confirmed = BTreeSet::from([me]);
-        if ask.saved_term.is_some() {
-            confirmed.insert(caller);
-        }
-        let voters = handle.voter_sets();
+        let confirmed_caller = ask.saved_term.map(|_| caller);
         let mutant = if ask.group == GroupId::CLUSTER {
             Mutant::HeartbeatsWithoutQuorum
         } else {
             Mutant::ReadPointsWithoutQuorum
         };
-        let is_confirmed = is_quorum(&voters, &confirmed) || mutant.is_on();
-        let check = if ask.group.as_inbox_group().is_some() { &self.inbox_check } else { &self.check };
-        if !is_confirmed && !check.confirm(ask.group, term, voters, confirmed, until).await {
-            return ReadPointResult::Unavailable;
+        if !handle.forms_quorum_with(confirmed_caller) && !mutant.is_on() {
+            let check = if ask.group.as_inbox_group().is_some() { &self.inbox_check } else { &self.check };
+            let confirmed = [me, confirmed_caller.unwrap_or(me)].into();
+            if !check.confirm(ask.group, term, handle.voter_sets(), confirmed, until).await {
+                return ReadPointResult::Unavailable;
+            }
         }
         // A leader does not know the commit index of earlier terms until it has applied an entry of its own term.
         let Some(applied) = self.until_applied_in_term(ask.group, term, until).await else {
