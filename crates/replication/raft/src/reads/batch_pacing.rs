@@ -35,10 +35,8 @@ impl BatchPacing {
     /// Waits until the caller may send its next batch of queries. The caller must call [`Self::finish_request`]
     /// afterwards.
     pub(crate) async fn begin_request(&self) {
+        // Created before the check, so that a request that finishes in between is not missed.
         let none = self.idle.notified();
-        tokio::pin!(none);
-        // Register before checking, so that a request that finishes in between is not missed.
-        none.as_mut().enable();
         let since = self.in_flight.lock().since;
         if since.is_some_and(|since| since.elapsed() > CONCURRENT_START_WINDOW) {
             let _ = tokio::time::timeout(PACING_DELAY_MAX, none).await;

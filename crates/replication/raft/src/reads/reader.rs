@@ -19,7 +19,7 @@ use crate::{
 use bytes::Bytes;
 use parking_lot::RwLock;
 use prost::Message as _;
-use rollcall_contracts::{OnlineStatus, StatusError, StatusQuery, StatusReceiver, mutants::Mutant, trace};
+use rollcall_contracts::{OnlineStatus, StatusError, StatusQuery, StatusReceiver, WhenWoken, mutants::Mutant, trace};
 use rollcall_presence::PartitionState;
 use rollcall_proto::{Kind, ReadPointReply, StatusReply, StatusRequest};
 use rollcall_types::{ClientId, GroupId, LogIndex, NodeId, PartitionId, partition_of};
@@ -30,6 +30,9 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{Instrument as _, Span};
+
+/// The initial capacity for the queries of one partition in a request.
+const PARTITION_BATCH_CAPACITY: usize = 16;
 
 /// Runs linearizable status queries for this node's gateway and for peers.
 pub(crate) struct Reader {
@@ -198,7 +201,7 @@ impl Inner {
 
     async fn run_lane(self: Arc<Self>, target: NodeId, mut queue: mpsc::Receiver<PendingStatusQuery>) {
         let mut waiting = Vec::with_capacity(256);
-        let mut stopped = std::pin::pin!(self.stop.cancelled());
+        let mut stopped = WhenWoken::new(self.stop.cancelled());
         loop {
             tokio::select! {
                 biased;
@@ -212,8 +215,9 @@ impl Inner {
                 waiting.push(more);
             }
             let mut here: BTreeMap<PartitionId, Vec<PendingStatusQuery>> = BTreeMap::new();
+            let capacity = waiting.len().min(PARTITION_BATCH_CAPACITY);
             for query in waiting.drain(..) {
-                here.entry(query.partition).or_default().push(query);
+                here.entry(query.partition).or_insert_with(|| Vec::with_capacity(capacity)).push(query);
             }
             let elsewhere = here.extract_if(.., |partition, _| self.groups.readable_replica_of(*partition).is_none());
             let there: Vec<PendingStatusQuery> = elsewhere.flat_map(|(_, questions)| questions).collect();
