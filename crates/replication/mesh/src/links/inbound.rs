@@ -19,7 +19,7 @@ use crate::{
     },
     transport::dial::version_mismatch_message,
 };
-use rollcall_contracts::{PeerCall, PeerHandler, trace};
+use rollcall_contracts::{PeerCall, PeerHandler, WhenWoken, trace};
 use rollcall_proto::{Frame, FrameBatch, Kind, PROTOCOL_VERSION, Reply, Request, frame, reply};
 use rollcall_types::NodeId;
 use std::{
@@ -94,7 +94,7 @@ impl Inbound {
     }
 
     async fn read(&mut self, mut stream: Streaming<FrameBatch>, stop: &CancellationToken) -> Status {
-        let mut stopped = std::pin::pin!(stop.cancelled());
+        let mut stopped = WhenWoken::new(stop.cancelled());
         loop {
             let batch = tokio::select! {
                 biased;

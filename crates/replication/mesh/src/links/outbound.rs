@@ -16,6 +16,7 @@ use crate::{
     transport::dial::{self, DialError},
 };
 use rand::Rng as _;
+use rollcall_contracts::WhenWoken;
 use rollcall_proto::{FrameBatch, mesh_client::MeshClient};
 use rollcall_types::NodeId;
 use std::{collections::BTreeMap, sync::Arc};
@@ -139,8 +140,8 @@ async fn run_link(
     identity.mark_unchanged();
     let why = tokio::select! {
         biased;
-        () = peer.stop.cancelled() => "this node closed the link".to_owned(),
-        _ = identity.changed() => "this node's id changed".to_owned(),
+        () = WhenWoken::new(peer.stop.cancelled()) => "this node closed the link".to_owned(),
+        _ = WhenWoken::new(identity.changed()) => "this node's id changed".to_owned(),
         why = link.receive_all(answers) => why,
     };
     // Mark the link as down first, so that a caller whose call fails does not see it as up.

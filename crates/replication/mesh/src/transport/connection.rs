@@ -2,6 +2,7 @@
 
 use crate::{limits::HANDSHAKE_TIMEOUT, secret::NONCE_BYTES};
 use parking_lot::Mutex;
+use rollcall_contracts::WhenWoken;
 use rollcall_types::NodeId;
 use std::{
     future::Future as _,
@@ -101,7 +102,7 @@ impl ConnectionAuth {
 pub(crate) struct AcceptedStream {
     io: TcpStream,
     session: Arc<ConnectionAuth>,
-    ended: Pin<Box<WaitForCancellationFutureOwned>>,
+    ended: WhenWoken<WaitForCancellationFutureOwned>,
     expiry: Pin<Box<Sleep>>,
     _permit: OwnedSemaphorePermit,
     _tracked: TaskTrackerToken,
@@ -117,7 +118,7 @@ impl AcceptedStream {
         AcceptedStream {
             io,
             session: Arc::new(ConnectionAuth::new()),
-            ended: Box::pin(ended.cancelled_owned()),
+            ended: WhenWoken::new(ended.cancelled_owned()),
             expiry: Box::pin(tokio::time::sleep(HANDSHAKE_TIMEOUT)),
             _permit: room,
             _tracked: tracked,
@@ -140,7 +141,7 @@ impl Connected for AcceptedStream {
 impl AsyncRead for AcceptedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.ended.as_mut().poll(cx).is_ready() {
+        if Pin::new(&mut this.ended).poll(cx).is_ready() {
             let why = "this node's mesh has shut down or reached its connection limit";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)));
         }
