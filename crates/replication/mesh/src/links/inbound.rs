@@ -163,7 +163,9 @@ impl Inbound {
                 return self.refuse(number, rollcall_contracts::CallError::OVERLOADED);
             }
             let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
-            self.tasks.spawn(async move { handle_job(&*handler, &replies, job).await });
+            // Boxed, because tokio copies a task's future about ten times.
+            let handling = Box::pin(async move { handle_job(&*handler, &replies, job).await });
+            self.tasks.spawn(handling);
             return;
         }
         let lane = (from, lane);
