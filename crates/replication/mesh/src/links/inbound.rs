@@ -19,6 +19,7 @@ use crate::{
     },
     transport::dial::version_mismatch_message,
 };
+use futures_util::FutureExt as _;
 use rollcall_contracts::{PeerCall, PeerHandler, WhenWoken, trace};
 use rollcall_proto::{Frame, FrameBatch, Kind, PROTOCOL_VERSION, Reply, Request, frame, reply};
 use rollcall_types::NodeId;
@@ -164,8 +165,12 @@ impl Inbound {
             }
             let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
             // Boxed, because tokio copies a task's future about ten times.
-            let handling = Box::pin(async move { handle_job(&*handler, &replies, job).await });
-            self.tasks.spawn(handling);
+            let mut handling = Box::pin(async move { handle_job(&*handler, &replies, job).await });
+            // These handlers rarely wait, and cost less than a task. Others could delay the calls behind them.
+            let is_brief = matches!(Kind::from_number(kind), Some(Kind::ReadPoint | Kind::ConfirmTerm));
+            if !is_brief || handling.as_mut().now_or_never().is_none() {
+                self.tasks.spawn(handling);
+            }
             return;
         }
         let lane = (from, lane);

@@ -28,6 +28,15 @@ async fn a_call_returns_the_handler_response() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_point_handler_that_has_to_wait_runs_once_and_responds() {
+    assert_eq!(NOTE, rollcall_proto::Kind::ReadPoint as u32);
+    let (first, second) = pair(|_| {}).await;
+    let payload = Bytes::from_static(b"x");
+    assert_eq!(first.mesh.call(SECOND_NODE, NOTE, 0, 0, payload.clone(), WITHIN).await, Ok(payload));
+    assert_eq!(second.script.noted.lock().unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn payloads_of_the_largest_size_pass_and_larger_ones_are_refused_unsent() {
     let (first, _second) = pair(|_| {}).await;
     let large = Bytes::from(vec![7; PAYLOAD_BYTES_MAX]);
