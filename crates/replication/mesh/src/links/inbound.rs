@@ -25,6 +25,7 @@ use rollcall_proto::{Frame, FrameBatch, Kind, PROTOCOL_VERSION, Reply, Request, 
 use rollcall_types::NodeId;
 use std::{
     collections::HashMap,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -168,8 +169,11 @@ impl Inbound {
             let mut handling = Box::pin(async move { handle_job(&*handler, &replies, job).await });
             // These handlers rarely wait, and cost less than a task. Others could delay the calls behind them.
             let is_brief = matches!(Kind::from_number(kind), Some(Kind::ReadPoint | Kind::ConfirmTerm));
-            if !is_brief || handling.as_mut().now_or_never().is_none() {
-                self.tasks.spawn(handling);
+            match catch_unwind(AssertUnwindSafe(|| is_brief && handling.as_mut().now_or_never().is_some())) {
+                Ok(true) => {}
+                Ok(false) => drop(self.tasks.spawn(handling)),
+                // Unwinding this task would let the peer's next link start before the other handlers have stopped.
+                Err(panic) => drop(self.tasks.spawn(async move { resume_unwind(panic) })),
             }
             return;
         }

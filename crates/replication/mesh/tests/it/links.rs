@@ -117,8 +117,16 @@ async fn links_wait_until_both_sides_have_ids() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_panic_closes_only_its_link() {
+    // Without a lane, the link's own task polls a handler of this kind.
+    assert_eq!(PANIC, rollcall_proto::Kind::ConfirmTerm as u32);
+    for lane in [0, 1] {
+        assert_link_recovers_from_panic(lane).await;
+    }
+}
+
+async fn assert_link_recovers_from_panic(lane: u32) {
     let (first, second) = pair(|_| {}).await;
-    let panicking = within(first.mesh.begin_call(NodeId(2), PANIC, 0, 1, Bytes::new(), MINUTE).unwrap().wait());
+    let panicking = within(first.mesh.begin_call(NodeId(2), PANIC, 0, lane, Bytes::new(), MINUTE).unwrap().wait());
     // The failure is seen with the next batch, at the latest. The link may be up again at any moment, so what is
     // awaited is the call's outcome and not the gap between the links.
     let mut panicking = std::pin::pin!(panicking);
