@@ -63,7 +63,89 @@ impl BatchAdmission {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_contracts::Role;
+    use async_trait::async_trait;
+    use parking_lot::Mutex;
+    use rollcall_contracts::{
+        AuthError, ClientIdRules, ConnectPermission, Explanation, PermissionRequest, PresentedCredentials,
+        RateLimitedPacket, Role,
+    };
+
+    const LIMIT: u32 = 8;
+    const OVER_QUOTA: QuotaRefusal = QuotaRefusal::OverQuota { retry_after_ms: 1 };
+
+    /// Records each charge, and grants half of the remaining quota as credit.
+    #[derive(Default)]
+    struct FakeQuota(Mutex<Vec<u32>>);
+
+    impl FakeQuota {
+        fn remaining(&self) -> u32 {
+            LIMIT.saturating_sub(self.0.lock().iter().sum())
+        }
+    }
+
+    #[async_trait]
+    impl Admission for FakeQuota {
+        fn charge(&self, n: u32) -> Result<(), QuotaRefusal> {
+            if n > self.remaining() {
+                return Err(OVER_QUOTA);
+            }
+            self.charge_with_debt(n);
+            Ok(())
+        }
+        fn charge_with_debt(&self, n: u32) {
+            self.0.lock().push(n);
+        }
+        fn credit(&self) -> u32 {
+            self.remaining() / 2
+        }
+        fn cached_basic(&self, _: &[u8]) -> Option<Arc<Account>> {
+            unreachable!()
+        }
+        async fn authenticate_basic(&self, _: Option<&[u8]>, _: SourceAddress) -> Result<Arc<Account>, AuthError> {
+            Err(AuthError::Rejected)
+        }
+        async fn authenticate_mqtt(&self, _: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
+            Err(AuthError::Rejected)
+        }
+        fn authenticate_bearer(&self, _: &[u8], _: SourceAddress) -> Result<Arc<Account>, AuthError> {
+            unreachable!()
+        }
+        fn may_connect(&self, _: &Account, _: Option<&str>, _: SourceAddress) -> ConnectPermission {
+            unreachable!()
+        }
+        fn is_action_allowed(&self, _: &Account, _: &PermissionRequest<'_>) -> bool {
+            unreachable!()
+        }
+        fn explain(&self, _: &Account, _: &PermissionRequest<'_>) -> Explanation {
+            unreachable!()
+        }
+        fn account_exists(&self, _: &Account) -> bool {
+            unreachable!()
+        }
+        fn access_version(&self) -> u64 {
+            unreachable!()
+        }
+        fn admit(&self, _: RateLimitedPacket) -> Result<(), QuotaRefusal> {
+            unreachable!()
+        }
+        fn client_id_rules(&self) -> ClientIdRules {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn a_batch_charges_each_admitted_query_once_and_stops_at_the_limit() {
+        for (queries, charges) in [(3, vec![3_u32]), (4, vec![4]), (5, vec![4, 1]), (LIMIT + 2, vec![4, 2, 1, 1])] {
+            let quota = Arc::new(FakeQuota::default());
+            let admission: Arc<dyn Admission> = quota.clone();
+            let mut batch = BatchAdmission::default();
+            for query in 0..queries {
+                assert_eq!(batch.charge(&admission).err(), (query >= LIMIT).then_some(OVER_QUOTA));
+            }
+            drop(batch);
+            assert_eq!(*quota.0.lock(), charges, "{queries} queries");
+        }
+    }
 
     #[test]
     fn a_permission_is_shared_only_for_the_same_login_address_and_rules() {
