@@ -96,6 +96,7 @@ pub use data_plane::HttpDataPlane;
 pub use delivery::{
     LocalDelivery,
     batch_scope::Batch,
+    large_messages::LargeMessages,
     outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress},
     shared::SharedDispatcher,
 };

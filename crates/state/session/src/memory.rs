@@ -6,7 +6,7 @@
 
 use rollcall_types::Message;
 use std::sync::{
-    Arc,
+    Arc, Weak,
     atomic::{AtomicUsize, Ordering},
 };
 
@@ -20,6 +20,10 @@ pub struct QueueMemory(AtomicUsize);
 /// Counts a message against the queue memory, once for all recipients, until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct MessageCharge(Arc<ChargedBytes>);
+
+/// Refers to a [`MessageCharge`] without keeping it.
+#[derive(Debug)]
+pub struct WeakMessageCharge(Weak<ChargedBytes>);
 
 #[derive(Debug)]
 struct ChargedBytes {
@@ -53,6 +57,19 @@ impl MessageCharge {
     pub fn charge_delivery(&self) -> DeliveryCharge {
         self.0.memory.0.fetch_add(DELIVERY_BYTES, Ordering::Relaxed);
         DeliveryCharge(self.clone())
+    }
+
+    #[must_use]
+    pub fn downgrade(&self) -> WeakMessageCharge {
+        WeakMessageCharge(Arc::downgrade(&self.0))
+    }
+}
+
+impl WeakMessageCharge {
+    /// Returns `None` if the message is no longer counted.
+    #[must_use]
+    pub fn upgrade(&self) -> Option<MessageCharge> {
+        self.0.upgrade().map(MessageCharge)
     }
 }
 

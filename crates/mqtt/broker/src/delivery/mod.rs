@@ -3,6 +3,7 @@
 pub(crate) mod batch_scope;
 mod deferred;
 mod forwarded;
+pub(crate) mod large_messages;
 pub(crate) mod outcome;
 pub(crate) mod publisher_queues;
 pub(crate) mod republished;
@@ -18,6 +19,7 @@ use crate::{
     conditions::ConditionEvaluator,
     config::BrokerConfig,
     delivery::{
+        large_messages::LargeMessages,
         publisher_queues::PublisherQueues,
         republished::{Receiver, RecentDeliveries, is_republished},
     },
@@ -84,7 +86,8 @@ pub struct LocalDelivery {
     pub(crate) recent_wills: Mutex<RecentDeliveries>,
     pub(crate) republished: Mutex<RecentDeliveries>,
     /// The memory of messages queued for offline or slow clients.
-    pub(crate) memory: Arc<QueueMemory>,
+    pub memory: Arc<QueueMemory>,
+    pub large_messages: LargeMessages,
     /// The session numbers of subscribers that missed events and have not been notified yet.
     pub(crate) missed_events: Mutex<BTreeSet<u64>>,
 }
@@ -108,6 +111,7 @@ impl LocalDelivery {
             recent_wills: Mutex::default(),
             republished: Mutex::default(),
             memory: resources.queue_memory.clone(),
+            large_messages: LargeMessages::new(resources.queue_memory.clone()),
             missed_events: Mutex::default(),
         })
     }

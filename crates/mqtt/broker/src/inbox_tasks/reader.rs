@@ -105,7 +105,11 @@ impl InboxReader {
         let Some(page) = page else { return self.sessions.handle_inbox_lost(session) };
         let now = self.lease.now();
         let levels: Vec<_> = page.items.iter().filter(|item| item.message.is_some()).map(|item| item.qos).collect();
-        let items = page.items.into_iter().map(|item| (item.number, delivery_from_item(item, now))).collect();
+        let mut items: Vec<_> =
+            page.items.into_iter().map(|item| (item.number, delivery_from_item(item, now))).collect();
+        for delivery in items.iter_mut().filter_map(|(_, delivery)| delivery.as_mut()) {
+            self.delivery.large_messages.share(delivery);
+        }
         if session.enqueue_page(items, page.next, page.has_more) {
             self.delivery.in_batch(|_| {
                 for qos in levels {

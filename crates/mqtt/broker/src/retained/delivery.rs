@@ -319,14 +319,15 @@ impl Retained {
             return Ok(true);
         }
         let session = &request.connection.session;
-        let delivery = Delivery {
+        let mut delivery = Delivery {
             retain: true,
             subscription_ids: request.subscription_id.into_iter().collect(),
-            memory_charge: session
-                .is_memory_charged()
-                .then(|| self.delivery.memory.charge_message(message).charge_delivery()),
             ..Delivery::new(message.clone(), qos, now)
         };
+        self.delivery.large_messages.share(&mut delivery);
+        if delivery.memory_charge.is_none() && session.is_memory_charged() {
+            delivery.memory_charge = Some(self.delivery.memory.charge_message(message).charge_delivery());
+        }
         Ok(match session.deliver_retained(delivery, self.session_limits.memory_queue(&session.username), now)? {
             RetainedOfferResult::Queued => {
                 self.metrics.record_sent(qos);

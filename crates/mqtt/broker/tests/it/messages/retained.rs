@@ -59,6 +59,20 @@ async fn a_connection_sees_whether_queued_messages_wait_behind_retained_ones() {
 }
 
 #[tokio::test]
+async fn subscribers_share_one_copy_of_a_large_retained_message() {
+    let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
+    let mut image = retained("firmware", QoS::AtLeastOnce);
+    Arc::make_mut(&mut image).payload = vec![7; 100_000];
+    store.kept.lock().unwrap().push(image);
+    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    world.subscribe_for_retained(&a, None, "firmware");
+    world.subscribe_for_retained(&b, None, "firmware");
+    let (first, second) = (arrived(a.connection(), 1).await, arrived(b.connection(), 1).await);
+    assert!(Arc::ptr_eq(&first[0].message, &second[0].message));
+    assert_eq!(world.broker.delivery.memory.used() / 100_000, 1);
+}
+
+#[tokio::test]
 async fn retained_messages_carry_the_retain_flag_and_subscription_identifier() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     for topic in ["a/1", "b", "a/2", "a/3", "$x"] {
