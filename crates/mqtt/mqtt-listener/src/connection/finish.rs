@@ -19,13 +19,15 @@ use std::{
     task::{Poll, ready},
     time::Duration,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long the socket stays open after a client's DISCONNECT while the release of the claim is committed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the final packet may take to flush before the socket is dropped.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The part of [`CLOSE_TIMEOUT`] in which the client can read the rest of a large message before the final packet.
+const PARTIAL_PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Engine {
     /// Sends the final packet, closes the socket, then releases the claim. The release comes first only if the client
@@ -75,13 +77,15 @@ impl Engine {
         }
         self.outbound.gate.allow_close();
         let closes_layers = !self.is_evicted && self.outbound.can_close_layers(ending.reason);
-        if farewell_waits || closes_layers || ending.reason == DisconnectReason::ServerShutdown {
+        let is_graceful = farewell_waits || closes_layers || ending.reason == DisconnectReason::ServerShutdown;
+        let start = Instant::now();
+        if is_graceful && timeout(PARTIAL_PUBLISH_TIMEOUT, self.outbound.complete_publish()).await.is_ok() {
             self.outbound.gate.linger();
             self.outbound.io.close();
         } else {
             self.outbound.io.terminate();
         }
-        if !self.closed.wait(CLOSE_TIMEOUT).await {
+        if !self.closed.wait(CLOSE_TIMEOUT.saturating_sub(start.elapsed())).await {
             self.outbound.io.terminate();
             if !self.closed.wait(CLOSE_TIMEOUT).await {
                 tracing::error!("a socket did not close");

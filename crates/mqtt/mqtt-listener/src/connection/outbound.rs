@@ -57,8 +57,12 @@ impl Outbound {
         self.gate.connection()
     }
 
-    /// Returns the number of unsent bytes in the write buffers on both sides of the TLS or WebSocket layer.
     fn unsent_bytes(&self) -> usize {
+        self.buffered_bytes() + self.batch.deferred_bytes()
+    }
+
+    /// Returns the number of bytes in the write buffers on both sides of the TLS or WebSocket layer.
+    fn buffered_bytes(&self) -> usize {
         let behind = self.io.with_write_dst_buf(|pages| pages.len());
         // Without TLS or WebSocket there is only one write buffer, which must not be counted twice.
         let before = if self.has_filters { self.io.with_write_buf(|pages| pages.len()).unwrap_or(0) } else { 0 };
@@ -78,6 +82,21 @@ impl Outbound {
     /// Passes the encoded packets to the transport. Call it before the connection's task waits.
     pub(crate) fn flush(&mut self) {
         self.batch.flush(&self.io);
+    }
+
+    /// Continues a partly written PUBLISH. Call it whenever write backpressure may have ended.
+    #[inline]
+    pub(crate) fn resume(&mut self) {
+        if self.batch.has_partial() {
+            self.batch.resume(&self.io);
+        }
+    }
+
+    /// Waits until the transport has a partly written PUBLISH and the packets behind it, or is closed.
+    pub(crate) async fn complete_publish(&mut self) {
+        while self.batch.has_partial() && self.io.flush(false).await.is_ok() {
+            self.batch.resume(&self.io);
+        }
     }
 
     /// Encodes one packet for the next [`Self::flush`]. For every packet, including CONNACK, checks that the socket is
@@ -145,7 +164,7 @@ impl Outbound {
             }
             self.last_publish_bytes.set(buffer.len() - before + payload.len());
             self.wire.count_sent(outgoing, self.last_publish_bytes.get());
-            self.batch.append(payload, &self.io);
+            self.batch.append_payload(&publish.delivery, &self.io);
             return Ok(());
         }
         let why = if protocol == Protocol::V5 { self.reason_string(outgoing) } else { None };

@@ -134,6 +134,7 @@ impl Engine {
     /// Sends the session's packets. Returns an event if the broker has a signal, or if a packet cannot be sent.
     fn send_ready(&mut self, connection: &Connection, budget: &mut Budget, cx: &mut Context<'_>) -> Option<Event> {
         self.rearm_timer();
+        self.outbound.resume();
         match connection.poll_signal(cx) {
             Poll::Ready(ConnectionSignal::Close(order)) => return Some(Event::Close(order)),
             Poll::Ready(ConnectionSignal::KeepAlive(seconds)) => return Some(Event::KeepAliveChanged(seconds)),

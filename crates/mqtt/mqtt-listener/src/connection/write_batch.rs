@@ -1,12 +1,18 @@
 //! Collects the packets of one batch, because each access to ntex's write buffer costs more than encoding a packet.
+//!
+//! A large payload is copied to that buffer in chunks, as the client reads it. TLS would otherwise encrypt all of it at
+//! once, so sharing ntex's pages between connections would not be enough.
 
 use ntex::io::IoBoxed;
+use rollcall_session::Delivery;
 use std::cell::Cell;
 
 /// This many bytes go to ntex at once, so that write backpressure starts in time.
 const BYTES_MAX: usize = 8 * 1024;
 /// A buffer that has grown beyond this for a packet with large properties is not reused.
 const SPARE_CAPACITY_MAX: usize = 8 * BYTES_MAX;
+/// Fills two of ntex's pages, and thus two system calls, including the framing of TLS and WebSocket.
+const CHUNK_BYTES: usize = 32_000;
 
 thread_local! {
     /// One buffer serves all connections of a worker, so that idle connections need none.
@@ -14,45 +20,118 @@ thread_local! {
 }
 
 #[derive(Default)]
-pub(super) struct WriteBatch(Vec<u8>);
+pub(super) struct WriteBatch {
+    packets: Vec<u8>,
+    partial: Option<Box<PartialPublish>>,
+}
+
+/// A PUBLISH of which ntex has only the start.
+struct PartialPublish {
+    delivery: Delivery,
+    /// The number of payload bytes that ntex has.
+    written: usize,
+    /// The packets that follow it. They count toward the connection's limit on unsent responses.
+    responses: Vec<u8>,
+}
 
 impl WriteBatch {
-    /// Returns the buffer, to which the caller appends the start of a packet. [`Self::append`] must follow.
+    /// Returns the buffer, to which the caller appends the start of a packet. [`Self::append_payload`] must follow.
     #[inline]
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
-        if self.0.capacity() == 0 {
-            self.0 = SPARE.take();
+        if self.packets.capacity() == 0 {
+            self.packets = SPARE.take();
         }
-        &mut self.0
+        &mut self.packets
     }
 
-    /// Appends the last bytes of a packet. A large payload is not copied twice.
+    /// Appends a whole packet.
     #[inline]
     pub(super) fn append(&mut self, bytes: &[u8], io: &IoBoxed) {
-        if self.0.len() + bytes.len() < BYTES_MAX {
+        if self.packets.len() + bytes.len() < BYTES_MAX {
             self.buffer().extend_from_slice(bytes);
         } else {
             self.write(bytes, io);
         }
     }
 
+    /// Appends the payload of a PUBLISH. What the transport cannot take yet waits for [`Self::resume`].
+    #[inline]
+    pub(super) fn append_payload(&mut self, delivery: &Delivery, io: &IoBoxed) {
+        let payload = &delivery.message.payload;
+        if self.packets.len() + payload.len() < BYTES_MAX {
+            self.packets.extend_from_slice(payload);
+        } else {
+            self.write_payload(delivery, io);
+        }
+    }
+
+    #[inline(never)]
+    fn write_payload(&mut self, delivery: &Delivery, io: &IoBoxed) {
+        let payload = &delivery.message.payload;
+        let written = CHUNK_BYTES.saturating_sub(self.packets.len());
+        if payload.len() <= written || self.partial.is_some() {
+            return self.write(payload, io);
+        }
+        self.write(&payload[..written], io);
+        self.partial = Some(Box::new(PartialPublish { delivery: delivery.clone(), written, responses: Vec::new() }));
+        self.resume(io);
+    }
+
+    #[inline]
+    pub(super) fn has_partial(&self) -> bool {
+        self.partial.is_some()
+    }
+
+    /// Returns the number of bytes that wait for [`Self::resume`].
+    pub(super) fn deferred_bytes(&self) -> usize {
+        let Some(partial) = &self.partial else { return 0 };
+        partial.delivery.message.payload.len() - partial.written + partial.responses.len()
+    }
+
+    /// Continues a partial PUBLISH. If it remains partial, there is write backpressure, whose end wakes the connection.
+    pub(super) fn resume(&mut self, io: &IoBoxed) {
+        // ntex also reports backpressure after a large write that the socket took completely.
+        while let Some(partial) = &mut self.partial
+            && (!io.is_wr_backpressure() || io.with_write_dst_buf(|pages| pages.is_empty()))
+        {
+            let rest = &partial.delivery.message.payload[partial.written..];
+            let is_last = rest.len() <= CHUNK_BYTES;
+            let result = io.with_write_buf(|pages| {
+                pages.extend_from_slice(&rest[..rest.len().min(CHUNK_BYTES)]);
+                if is_last {
+                    pages.extend_from_slice(&partial.responses);
+                }
+            });
+            partial.written += CHUNK_BYTES;
+            // After an error, ntex rejects all later packets too.
+            if is_last || result.is_err() {
+                self.partial = None;
+            }
+        }
+    }
+
     /// Passes the packets to ntex, and returns the buffer to the worker.
     pub(super) fn flush(&mut self, io: &IoBoxed) {
-        if !self.0.is_empty() {
+        if !self.packets.is_empty() {
             self.write(&[], io);
         }
-        let buffer = std::mem::take(&mut self.0);
+        let buffer = std::mem::take(&mut self.packets);
         if (1..=SPARE_CAPACITY_MAX).contains(&buffer.capacity()) {
             SPARE.set(buffer);
         }
     }
 
     fn write(&mut self, tail: &[u8], io: &IoBoxed) {
+        if let Some(partial) = &mut self.partial {
+            partial.responses.append(&mut self.packets);
+            partial.responses.extend_from_slice(tail);
+            return;
+        }
         // This fails only if the socket is closed, which the read path reports.
         drop(io.with_write_buf(|pages| {
-            pages.extend_from_slice(&self.0);
+            pages.extend_from_slice(&self.packets);
             pages.extend_from_slice(tail);
         }));
-        self.0.clear();
+        self.packets.clear();
     }
 }
