@@ -38,7 +38,7 @@ pub use delivery::{Delivery, OutgoingAlias, OutgoingPublish};
 pub use disconnect::{CloseReason, DisconnectCause, DisconnectPacket, DisconnectPlan, Fault, Phase, disconnect_plan};
 pub use event::{Effect, Effects, Event, PublishOutcome, Receipt};
 pub use limits::{INFLIGHT_V3, Limits};
-pub use memory::{DeliveryCharge, MessageCharge, QueueMemory, WeakMessageCharge};
+pub use memory::{ChargedBytes, DeliveryCharge, MessageCharge, QueueMemory, WeakMessageCharge};
 pub use outgoing::{ConnAck, Outgoing, SubscribeResult, UnsubscribeResult};
 pub use packet::{
     Connect, DecodeFault, Packet, Password, Publish, RequestedSubscription, RetainHandling, Subscribe, UserProperties,

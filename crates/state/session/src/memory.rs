@@ -25,8 +25,9 @@ pub struct MessageCharge(Arc<ChargedBytes>);
 #[derive(Debug)]
 pub struct WeakMessageCharge(Weak<ChargedBytes>);
 
+/// Counts bytes against the queue memory until it is dropped.
 #[derive(Debug)]
-struct ChargedBytes {
+pub struct ChargedBytes {
     memory: Arc<QueueMemory>,
     bytes: usize,
 }
@@ -45,9 +46,14 @@ impl QueueMemory {
     /// Adds a message's size to the counter.
     #[must_use]
     pub fn charge_message(self: &Arc<Self>, message: &Message) -> MessageCharge {
-        let bytes = message_bytes(message);
+        MessageCharge(Arc::new(self.charge_bytes(message_bytes(message))))
+    }
+
+    /// Adds the size of a buffer to the counter.
+    #[must_use]
+    pub fn charge_bytes(self: &Arc<Self>, bytes: usize) -> ChargedBytes {
         self.0.fetch_add(bytes, Ordering::Relaxed);
-        MessageCharge(Arc::new(ChargedBytes { memory: self.clone(), bytes }))
+        ChargedBytes { memory: self.clone(), bytes }
     }
 }
 

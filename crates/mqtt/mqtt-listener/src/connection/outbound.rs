@@ -11,8 +11,8 @@ use ntex::{
     io::IoBoxed,
     util::{BytePages, ByteString},
 };
-use rollcall_broker::Connection;
-use rollcall_session::{ConnAck, DisconnectPacket, DisconnectPlan, Outgoing, ReasonCode};
+use rollcall_broker::{Connection, LocalDelivery};
+use rollcall_session::{ChargedBytes, ConnAck, DisconnectPacket, DisconnectPlan, Outgoing, ReasonCode};
 use rollcall_types::{DisconnectReason, Protocol};
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
@@ -27,6 +27,8 @@ pub(crate) struct Outbound {
     /// The size of the last PUBLISH written; reset when write backpressure ends.
     last_publish_bytes: Cell<usize>,
     batch: WriteBatch,
+    /// Set during write backpressure.
+    buffer_charge: Option<ChargedBytes>,
 }
 
 /// Why a packet was not sent.
@@ -50,6 +52,7 @@ impl Outbound {
             is_quic,
             last_publish_bytes: Cell::new(0),
             batch: WriteBatch::default(),
+            buffer_charge: None,
         }
     }
 
@@ -82,6 +85,25 @@ impl Outbound {
     /// Passes the encoded packets to the transport. Call it before the connection's task waits.
     pub(crate) fn flush(&mut self) {
         self.batch.flush(&self.io);
+    }
+
+    /// Counts what a slow client has not read yet toward the node's queue memory.
+    #[inline]
+    pub(crate) fn update_memory_charge(&mut self, local: &LocalDelivery) {
+        drop(self.buffer_charge.take());
+        if self.io.is_wr_backpressure() {
+            self.buffer_charge = Some(self.charge_unsent(local));
+        }
+    }
+
+    #[cold]
+    fn charge_unsent(&mut self, local: &LocalDelivery) -> ChargedBytes {
+        let mut bytes = self.buffered_bytes();
+        if let Some((delivery, response_bytes)) = self.batch.partial_mut() {
+            local.large_messages.share(delivery);
+            bytes += response_bytes;
+        }
+        local.memory.charge_bytes(bytes)
     }
 
     /// Continues a partly written PUBLISH. Call it whenever write backpressure may have ended.

@@ -71,6 +71,7 @@ impl Engine {
                 BatchEnd::Idle => break true,
             }
         };
+        self.outbound.update_memory_charge(delivery);
         if let Some(connection) = self.outbound.connection() {
             self.broker.publisher.record_waiting(connection, self.has_waiting_publish());
             if is_idle && self.deferred_acks.is_empty() {

@@ -82,6 +82,11 @@ impl WriteBatch {
         self.partial.is_some()
     }
 
+    /// Returns the delivery of a partial PUBLISH, and the size of the responses behind it.
+    pub(super) fn partial_mut(&mut self) -> Option<(&mut Delivery, usize)> {
+        self.partial.as_deref_mut().map(|partial| (&mut partial.delivery, partial.responses.len()))
+    }
+
     /// Returns the number of bytes that wait for [`Self::resume`].
     pub(super) fn deferred_bytes(&self) -> usize {
         let Some(partial) = &self.partial else { return 0 };

@@ -9,6 +9,7 @@ mod connecting;
 #[allow(dead_code, unused_imports)] // shared with the tests of the broker, which use more of it
 #[path = "../../../broker/tests/it/fakes/mod.rs"]
 mod fakes;
+mod large_payloads;
 mod leaving;
 mod limits;
 mod malformed;

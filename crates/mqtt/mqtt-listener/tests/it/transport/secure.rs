@@ -1,6 +1,7 @@
 //! MQTT over TLS, and over WebSocket over TLS, with real certificates.
 
 use crate::{
+    large_payloads::publish_image,
     raw::{DISCONNECT, Raw, publish_v3, subscribe_v3, v5, v311},
     transport::web_socket::{BINARY, CLOSE, Web},
     world::{World, until},
@@ -109,6 +110,16 @@ impl Secured {
         assert_eq!(raw.packet().await[3], 0);
         raw
     }
+}
+
+#[tokio::test]
+async fn a_large_payload_is_encrypted_as_the_client_reads_it() {
+    let secured = secured(Limits::default()).await;
+    let mut slow = secured.connect(&v311("slow", 0)).await;
+    slow.send(&subscribe_v3("t")).await;
+    slow.packet().await;
+    let image = publish_image(&secured.world, 1).await;
+    assert!(slow.packet().await == publish_v3("t", &image), "the whole image");
 }
 
 #[tokio::test]

@@ -71,7 +71,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Web<S> {
         self.raw.send(&frame).await;
     }
 
-    async fn frame(&mut self) -> (u8, Vec<u8>) {
+    pub(crate) async fn frame(&mut self) -> (u8, Vec<u8>) {
         let head = self.raw.exactly(2).await;
         let len = match head[1] {
             126 => {
