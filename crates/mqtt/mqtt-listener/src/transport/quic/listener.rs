@@ -1,7 +1,7 @@
 //! The QUIC listener. Its UDP socket stays bound while the listener is closed, because established connections use it
 //! too. Each serving term gets a new endpoint on that socket.
 
-use super::term_socket::TermSocket;
+use super::{stream::SEND_WINDOW_BYTES_MIN, term_socket::TermSocket};
 use quinn::{
     AsyncUdpSocket, Endpoint, EndpointConfig, IdleTimeout, Incoming, Runtime as _, ServerConfig, TokioRuntime,
     TransportConfig, VarInt, crypto::rustls::QuicServerConfig,
@@ -27,8 +27,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(20);
 const IDLE_TIMEOUT_MS: u32 = 70_000;
 /// The maximum number of unread bytes from a client.
 const RECEIVE_WINDOW_BYTES: u32 = 1 << 20;
-/// The maximum number of unacknowledged bytes to a client.
-const SEND_WINDOW_BYTES: u64 = 1 << 20;
 /// Requested from the kernel, which grants at most `net.core.rmem_max` and `wmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 8 << 20;
 /// The maximum number of bytes that are buffered for one handshake before a worker takes it.
@@ -131,7 +129,7 @@ fn server_config(certificates: &Certificates, backlog: u32) -> io::Result<Server
         .datagram_receive_buffer_size(None)
         .stream_receive_window(RECEIVE_WINDOW_BYTES.into())
         .receive_window(RECEIVE_WINDOW_BYTES.into())
-        .send_window(SEND_WINDOW_BYTES)
+        .send_window(SEND_WINDOW_BYTES_MIN)
         .keep_alive_interval(Some(PING_INTERVAL))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))));
     let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls).map_err(io::Error::other)?));

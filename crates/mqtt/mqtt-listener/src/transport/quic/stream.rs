@@ -25,10 +25,14 @@ use tokio::{
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The maximum number of reads in a row. The task then yields to the other connections of its thread.
 const CONSECUTIVE_READS_MAX: usize = 16;
+/// The bounds of the send window, which limits the unacknowledged bytes that quinn keeps for a client.
+pub(super) const SEND_WINDOW_BYTES_MIN: u64 = 64 << 10;
+const SEND_WINDOW_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) struct QuicStream {
     connection: Connection,
     send: SendStream,
+    send_window: u64,
     receive: RecvStream,
     gate: Rc<Gate>,
     /// Dropped to signal the close.
@@ -54,7 +58,7 @@ impl QuicStream {
         gate: Rc<Gate>,
     ) -> (Self, SocketClosed) {
         let (closed, signal) = SocketClosed::channel();
-        (QuicStream { connection, send, receive, gate, closed }, signal)
+        (QuicStream { connection, send, send_window: SEND_WINDOW_BYTES_MIN, receive, gate, closed }, signal)
     }
 
     async fn run(mut self, ctx: IoContext) {
@@ -138,6 +142,16 @@ impl QuicStream {
         Poll::Ready(())
     }
 
+    /// Buffers two congestion windows, as TCP does, so that a slow link holds no copy of a large payload. quinn wakes
+    /// the blocked stream if the window grows.
+    fn resize_send_window(&mut self) {
+        let congestion_window = self.connection.stats().path.cwnd;
+        let window = congestion_window.saturating_mul(2).clamp(SEND_WINDOW_BYTES_MIN, SEND_WINDOW_BYTES_MAX);
+        if std::mem::replace(&mut self.send_window, window) != window {
+            self.connection.set_send_window(window);
+        }
+    }
+
     /// Returns whether any bytes were written, and whether the stream is blocked.
     fn write_pages(&mut self, pages: &mut BytePages, cx: &mut Context<'_>) -> io::Result<(bool, bool)> {
         let mut has_written = false;
@@ -155,6 +169,7 @@ impl QuicStream {
             }
             pages.prepend(page);
             if sent.is_pending() {
+                self.resize_send_window();
                 return Ok((has_written, true));
             }
         }
