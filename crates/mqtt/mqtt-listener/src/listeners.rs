@@ -275,8 +275,12 @@ impl Acceptor {
     }
 
     fn is_behind(&self, transport: Transport) -> bool {
+        // The two TLS listeners share the files that handshakes leave unused.
+        let spare_files = self.broker.overload.handshakes_max().saturating_sub(self.broker.sockets.pending()) / 2;
         let mut listeners = TRANSPORTS.into_iter().zip(&self.listeners);
-        listeners.any(|(its, listener)| its == transport && listener.as_ref().is_some_and(Listener::is_behind))
+        listeners.any(|(its, listener)| {
+            its == transport && listener.as_ref().is_some_and(|open| open.is_behind(spare_files))
+        })
     }
 
     /// Accepts the next socket that the node can afford to serve. This method is cancel-safe.
