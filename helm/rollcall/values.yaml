@@ -174,7 +174,7 @@ backup:
   # -- Storage class of the created PVC; empty uses the cluster's default.
   storageClass: ""
 
-# -- CPU and memory of each node.
+# -- CPU and memory of each node. Unset limits on retained messages follow `limits.memory`, or else the machine's memory.
 resources:
   requests:
     cpu: 500m

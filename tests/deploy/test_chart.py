@@ -109,8 +109,9 @@ class Values(unittest.TestCase):
     def test_further_settings_are_those_of_the_program_that_the_chart_does_not_set(self):
         schema = json.loads((CHART / "values.schema.json").read_text())["properties"]["config"]["properties"]
         known = tomllib.loads((ROOT / "rollcall.example.toml").read_text())
-        # The example comments these out, because their defaults depend on the kind of session.
+        # The example comments these out, because their defaults depend on the kind of session or on the node.
         known["limits"] |= {"client_queue_messages": 0, "client_queue_bytes": 0}
+        known["limits"] |= {"retained_messages": 0, "retained_bytes": 0}
         environment = variables(Rendered().node(), {"metadata.name": ""})
         set_here = {name.removeprefix("ROLLCALL_").lower() for name in environment}
         refused = {"cluster": {"secret", "accepted_secrets", "tls"}, "node": {"zone", "profile", "stop_timeout_s"}}

@@ -13,11 +13,11 @@ use rollcall_mesh::MeshConfig;
 use rollcall_mqtt_listener::{ListenerConfig, ProxyProtocol};
 use rollcall_operations::{
     access::settings::{is_scram_enabled, verifier_secrets},
-    disk::scale_to_disk,
+    disk::{disk_bytes, scale_to_disk},
     errors::StartError,
     quota::settings::{capacity_limits, cluster_rates},
 };
-use rollcall_quota::{PACKET_BYTES_MAX, STRING_BYTES_MAX};
+use rollcall_quota::{PACKET_BYTES_MAX, RetainedSize, STRING_BYTES_MAX};
 use rollcall_raft::GroupsConfig;
 use rollcall_resources::{ResourceCatalog, UserLimitKind};
 use rollcall_retained::RetainedLimits;
@@ -204,11 +204,12 @@ fn limit_or_max(max: u32) -> usize {
     if max == 0 { usize::MAX } else { max as usize }
 }
 
-/// Returns each partition's share of the retained message limits. The partition leader's values apply, so all nodes
-/// should have the same configuration.
+/// Returns each partition's share of the retained message limits. The leader writes its values into each log entry, so
+/// replicas agree even if their memory differs.
 pub(crate) fn retained_limits(config: &Config, partitions: u16) -> RetainedLimits {
-    let part = |limit: u32| u64::from(limit).div_ceil(u64::from(partitions.max(1)));
-    RetainedLimits { messages: part(config.limits.retained_messages), bytes: part(config.limits.retained_bytes) }
+    let (memory, disk) = (rollcall_platform::memory::limit(), disk_bytes(&config.node.data_dir));
+    let RetainedSize { messages, bytes } = RetainedSize::of_partition(&config.limits, partitions, memory, disk);
+    RetainedLimits { messages, bytes }
 }
 
 /// Returns the limits of one inbox group. The group leader's values apply.

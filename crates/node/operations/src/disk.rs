@@ -28,10 +28,15 @@ const FREE_BYTES_MIN: u64 = 32 << 20;
 const DEFAULT_DISK_MIB: u64 = 4_096;
 const SMALLEST_DISK_MIB: u64 = 128;
 
+/// Returns the size of the file system that holds the directory, if it reports one.
+pub fn disk_bytes(data_dir: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(data_dir).ok()?;
+    Some(disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|bytes| *bytes > 0)
+}
+
 /// Scales one of the journal's default sizes down for a small disk. Every record of a spool passes through the journal.
 pub fn scale_to_disk(default_bytes: u64, data_dir: &Path) -> u64 {
-    let mib = rustix::fs::statvfs(data_dir).ok().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize) >> 20);
-    let mib = mib.filter(|mib| *mib > 0).unwrap_or(DEFAULT_DISK_MIB);
+    let mib = disk_bytes(data_dir).map_or(DEFAULT_DISK_MIB, |bytes| bytes >> 20);
     default_bytes * mib.clamp(SMALLEST_DISK_MIB, DEFAULT_DISK_MIB) / DEFAULT_DISK_MIB
 }
 

@@ -10,6 +10,7 @@ mod grants;
 mod keys;
 mod limits;
 mod memory_guard;
+mod retained_size;
 mod share;
 
 pub use file_budget::{FileBudget, FileCharge, SocketKind};
@@ -20,4 +21,5 @@ pub use limits::{
     PRESET_WILL_CONNECTS_PER_SECOND, Preset, QueueSize, STRING_BYTES_MAX,
 };
 pub use memory_guard::{MemoryGuard, MemoryUsage};
+pub use retained_size::RetainedSize;
 pub use share::{burst, node_share, retry_after_s, shares_exceed_limit};

@@ -93,10 +93,10 @@ pub struct Limits {
     pub connect_timeout_ms: u32,
     /// Per source address: failed HTTP and MQTT authentications per minute.
     pub auth_failures_per_minute: u32,
-    /// Cluster-wide: topics with a retained message. Each partition gets an equal share.
-    pub retained_messages: u32,
-    /// Cluster-wide: bytes of retained messages. Each partition gets an equal share.
-    pub retained_bytes: u32,
+    /// Cluster-wide: topics with a retained message. [`crate::RetainedSize`] has the default.
+    pub retained_messages: Option<u32>,
+    /// Cluster-wide: bytes of retained messages. [`crate::RetainedSize`] has the default.
+    pub retained_bytes: Option<u32>,
     /// Cluster-wide: bytes of persistent sessions and their queued messages.
     pub inbox_bytes: u64,
     /// Per node: concurrent presence event streams.
@@ -138,8 +138,8 @@ impl Default for Limits {
             topic_alias_max: 32,
             connect_timeout_ms: 10_000,
             auth_failures_per_minute: 60,
-            retained_messages: 1_000_000,
-            retained_bytes: 268_435_456,
+            retained_messages: None,
+            retained_bytes: None,
             inbox_bytes: 4_294_967_296,
             event_streams: 1_000,
             long_polls: 10_000,

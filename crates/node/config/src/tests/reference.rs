@@ -63,6 +63,7 @@ fn everything_set() -> Config {
     let jwt = JwtConfig::default();
     config.auth.jwt = JwtConfig { secret: Some(Secret::new("x")), secret_file: path(), public_key_file: path(), ..jwt };
     (config.limits.client_queue_messages, config.limits.client_queue_bytes) = (Some(1), Some(1));
+    (config.limits.retained_messages, config.limits.retained_bytes) = (Some(1), Some(1));
     (config.auth.backup_token, config.auth.backup_token_file) = (Some(Secret::new("x")), path());
     config.auth.jwks.ca_file = path();
     config.auth.http.ca_file = path();
