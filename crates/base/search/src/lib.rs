@@ -1,7 +1,7 @@
 //! Filters, sorts and counts records without an index, so that writes pay nothing for searches.
 //!
 //! The holder of the records runs one bounded [`Scan`] at a time. A [`Ranking`] merges the results, and keeps only the
-//! rows of one page.
+//! rows of one page. A [`SortedList`] keeps the records in the order in which they are scanned.
 
 #![forbid(unsafe_code)]
 
@@ -9,10 +9,12 @@ mod rank;
 mod ranking;
 mod row;
 mod scan;
+mod sorted;
 mod text;
 
 pub use rank::{Rank, Window};
 pub use ranking::{Ranking, SearchPage};
 pub use row::SearchRow;
 pub use scan::{Matches, Scan};
+pub use sorted::{Position, SortedList};
 pub use text::SearchText;

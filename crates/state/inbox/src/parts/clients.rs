@@ -1,10 +1,10 @@
 //! An index that finds a group's inboxes by client id, in sorted order. It reads the ids from the inboxes, so that no
 //! id is stored twice.
 
+use rollcall_search::{Position, SortedList};
 use rollcall_types::ClientId;
 
 use super::inbox::{Slot, Slots};
-use super::sorted::{Position, SortedList};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientIndex(SortedList<Slot>);

@@ -19,7 +19,6 @@ pub(crate) mod packed;
 pub(crate) mod patterns;
 pub(crate) mod queue;
 pub(crate) mod recent;
-pub(crate) mod sorted;
 pub(crate) mod subscribed;
 mod unpacked;
 pub(crate) mod window;

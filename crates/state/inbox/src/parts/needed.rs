@@ -5,10 +5,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use rollcall_search::{Position, SortedList};
 use rollcall_types::LogIndex;
 
 use super::delivery::Delivery;
-use super::sorted::{Position, SortedList};
 use crate::query::LogPosition;
 
 /// A message for at least this many inboxes of one group is a broadcast.
@@ -87,7 +87,9 @@ impl NeededMessages {
                 block.bits |= bit;
                 block.bytes += bytes;
             }
-            Err(at) => self.blocks.insert_at(at, Block { first, bits: bit, bytes }),
+            Err(at) => {
+                self.blocks.insert_at(at, Block { first, bits: bit, bytes });
+            }
         }
         self.bytes += bytes;
     }

@@ -5,6 +5,7 @@ pub(crate) mod transfer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rollcall_search::SortedList;
 use rollcall_types::{ClientId, ClusterTime, LogIndex, NodeId};
 
 use crate::command::{Attachment, Progress};
@@ -15,7 +16,6 @@ use crate::parts::delivery::Delivery;
 use crate::parts::drops::DropReport;
 use crate::parts::inbox::{Inbox, Slot, Slots};
 use crate::parts::needed::NeededMessages;
-use crate::parts::sorted::SortedList;
 use crate::parts::window::ChangeWindow;
 use crate::snapshot::Snapshot;
 
