@@ -11,10 +11,12 @@ mod command;
 mod listing;
 mod matching;
 mod origin;
+mod packed;
 mod recent;
 mod restore;
 mod state;
 mod topic_key;
+mod topics;
 mod versions;
 
 pub use command::{

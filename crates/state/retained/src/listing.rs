@@ -7,7 +7,6 @@ use crate::{
 };
 use rollcall_types::{ClusterTime, Message};
 use serde::{Deserialize, Serialize};
-use std::ops::Bound;
 
 /// The topics that match the filter and start with the prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,10 +48,10 @@ impl RetainedState {
         }
         let levels: Vec<&str> = selection.filter.split('/').collect();
         let prefix = key_of(selection.prefix);
-        let seek = |key: &str| self.topics.range::<str, _>((Bound::Included(key), Bound::Unbounded));
-        let mut keys = seek(from.map_or("", |cursor| cursor.0.as_str()).max(&*prefix));
+        let mut keys = self.topics.iter_from(from.map_or("", |cursor| cursor.0.as_str()).max(&*prefix));
         let (mut bytes, mut scanned) = (0, 0);
-        while let Some((key, kept)) = keys.next().filter(|(key, _)| key.starts_with(&*prefix)) {
+        while let Some(kept) = keys.next().filter(|kept| kept.key_bytes().starts_with(prefix.as_bytes())) {
+            let key = kept.key();
             let is_full = limits.messages > 0 && (listing.messages.len() >= limits.messages || bytes >= limits.bytes);
             match match_key(&levels, key) {
                 KeyMatch::Done => break,
@@ -60,16 +59,14 @@ impl RetainedState {
                     listing.next = Some(RetainedCursor(key.to_string()));
                     break;
                 }
-                KeyMatch::SkipTo(next) => keys = seek(&next),
+                KeyMatch::SkipTo(next) => keys = self.topics.iter_from(&next),
                 KeyMatch::Matches => {
                     listing.count += u64::from(!kept.is_expired(now));
                     if limits.messages > 0
-                        && let Some(message) = kept.to_message(key, now)
+                        && let Some(message) = kept.to_message(now)
                     {
-                        bytes += kept.counted_bytes(key);
-                        listing
-                            .messages
-                            .push(ListedMessage { message, origin: RetainedOrigin::read(&kept.properties) });
+                        bytes += kept.counted_bytes();
+                        listing.messages.push(ListedMessage { message, origin: kept.origin() });
                     }
                 }
             }

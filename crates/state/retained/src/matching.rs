@@ -8,7 +8,6 @@ use crate::{
 };
 use rollcall_types::{ClusterTime, Message};
 use serde::{Deserialize, Serialize};
-use std::ops::Bound;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PageLimits {
@@ -61,6 +60,7 @@ impl RetainedState {
         let levels: Vec<&str> = filter.split('/').collect();
         let names_one_topic = !levels.iter().any(|level| matches!(*level, "+" | "#"));
         let mut from = from.map_or_else(String::new, |cursor| cursor.0.clone());
+        let mut keys = self.topics.iter_from(&from);
         let mut messages = Vec::new();
         let mut recent = Vec::new();
         let mut bytes = 0;
@@ -70,12 +70,12 @@ impl RetainedState {
                 return Page { messages, next: Some(RetainedCursor(from)), recent };
             }
             looks += 1;
-            let bounds = (Bound::Included(from.as_str()), Bound::Unbounded);
-            let Some((key, kept)) = self.topics.range::<str, _>(bounds).next() else { break };
+            let Some(kept) = keys.next() else { break };
+            let key = kept.key();
             from = match match_key(&levels, key) {
                 KeyMatch::Matches => {
-                    if let Some(message) = kept.to_message(key, now) {
-                        bytes += kept.counted_bytes(key);
+                    if let Some(message) = kept.to_message(now) {
+                        bytes += kept.counted_bytes();
                         if let (Some(age_ms), Ok(index)) =
                             (kept.stored_at.recent_age_ms(now), u32::try_from(messages.len()))
                         {
@@ -88,7 +88,10 @@ impl RetainedState {
                     }
                     key_after(key)
                 }
-                KeyMatch::SkipTo(next) => next,
+                KeyMatch::SkipTo(next) => {
+                    keys = self.topics.iter_from(&next);
+                    next
+                }
                 KeyMatch::Done => break,
             };
         }

@@ -41,3 +41,20 @@ pub(crate) fn without_origin(user_properties: &[(String, String)]) -> &[(String,
         all => all,
     }
 }
+
+/// Removes the origin's property and returns its value. Returns an empty string and changes nothing unless the
+/// properties end with exactly one origin, of 1 to 65 535 bytes.
+pub(crate) fn split_origin(properties: &mut MessageProperties) -> String {
+    let user = &mut properties.user;
+    let is_single = without_origin(without_origin(user)).len() + 1 == user.len();
+    let origin = user.pop_if(|(_, value)| is_single && (1..=usize::from(u16::MAX)).contains(&value.len()));
+    user.shrink_to_fit();
+    origin.map(|(_, value)| value).unwrap_or_default()
+}
+
+/// The inverse of [`split_origin`].
+pub(crate) fn join_origin(properties: &mut MessageProperties, value: &str) {
+    if !value.is_empty() {
+        properties.user.push((PROPERTY.to_owned(), value.to_owned()));
+    }
+}

@@ -1,7 +1,11 @@
 //! Restores retained messages from a backup into a partition of a new cluster. Messages keep their original expiry
 //! time.
 
-use crate::{RetainedOrigin, RetainedState, state::StoredMessage};
+use crate::{
+    RetainedOrigin, RetainedState,
+    packed::{PackedMessage, StoredMessage},
+    recent::StoredAt,
+};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 
@@ -23,9 +27,10 @@ impl RetainedState {
     /// Returns the retained messages to restore into another cluster. The sequence numbers that detect retried batches
     /// are dropped, because they refer to the nodes of the old cluster.
     pub fn into_restored(self, shift_ms: i64) -> impl Iterator<Item = RestoredMessage> {
-        self.topics.into_iter().map(move |(key, mut message)| {
+        self.topics.into_messages().map(move |packed| {
+            let mut message = Box::new(packed.unpack());
             message.expires_at = message.expires_at.map(|at| at.shifted(shift_ms));
-            RestoredMessage { key, message }
+            RestoredMessage { key: packed.key().into(), message }
         })
     }
 
@@ -34,8 +39,9 @@ impl RetainedState {
     pub fn restore(&mut self, at: ClusterTime, messages: Vec<RestoredMessage>) {
         self.versions.forget();
         for RestoredMessage { key, message } in messages {
+            let message = PackedMessage::new(&key, *message, StoredAt::default());
             if !message.is_expired(at) {
-                self.put(key, message);
+                self.put(message);
             }
         }
     }

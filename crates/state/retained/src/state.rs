@@ -4,12 +4,13 @@
 
 use crate::{
     RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal,
-    origin::{RetainedOrigin, without_origin},
+    packed::{PackedMessage, StoredMessage},
     recent::StoredAt,
-    topic_key::{key_of, topic_of},
+    topic_key::key_of,
+    topics::Topics,
     versions::TopicVersions,
 };
-use rollcall_types::{ClusterTime, Incarnation, Message, MessageProperties, NodeId, Owner, QoS};
+use rollcall_types::{ClusterTime, Incarnation, Message, NodeId, Owner};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,16 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// only limits how fast their memory is freed.
 pub const EXPIRED_PER_ENTRY_MAX: usize = 256;
 
-/// The bytes counted for each message in addition to its strings and payload.
-const FIXED_BYTES: usize = 64;
-
-const MS_PER_S: u64 = 1000;
-
 /// The retained messages of one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "StoredState")]
 pub struct RetainedState {
-    pub(crate) topics: BTreeMap<Box<str>, Box<StoredMessage>>,
+    pub(crate) topics: Topics,
     /// The last batch from each node, so that a retry gets the same outcomes and is not applied again.
     last_batches: BTreeMap<NodeId, LastBatch>,
     /// The total message size that counts towards the byte limit.
@@ -43,19 +39,8 @@ pub struct RetainedState {
 /// The serialized fields of [`RetainedState`].
 #[derive(Deserialize)]
 struct StoredState {
-    topics: BTreeMap<Box<str>, Box<StoredMessage>>,
+    topics: Topics,
     last_batches: BTreeMap<NodeId, LastBatch>,
-}
-
-/// A retained message without its topic, which is the map key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct StoredMessage {
-    payload: Box<[u8]>,
-    qos: QoS,
-    pub(crate) properties: MessageProperties,
-    pub(crate) expires_at: Option<ClusterTime>,
-    #[serde(skip)]
-    pub(crate) stored_at: StoredAt,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -93,7 +78,7 @@ impl RetainedState {
             if let Some((_, key)) = self.expiring.pop_first()
                 && let Some(kept) = self.topics.remove(&key)
             {
-                self.bytes = self.bytes.saturating_sub(kept.counted_bytes(&key) as u64);
+                self.bytes = self.bytes.saturating_sub(kept.counted_bytes() as u64);
             }
         }
     }
@@ -149,40 +134,40 @@ impl RetainedState {
 
     fn store(&mut self, at: ClusterTime, limits: RetainedLimits, message: Message) -> RetainedOutcome {
         let key = key_of(&message.topic);
-        let kept = StoredMessage::from_message(message, at);
-        let (freed, is_new) = self.topics.get(&key).map_or((0, true), |old| (old.counted_bytes(&key) as u64, false));
-        let bytes = self.bytes.saturating_sub(freed).saturating_add(kept.counted_bytes(&key) as u64);
+        let kept = PackedMessage::new(&key, StoredMessage::from_message(message, at), StoredAt(at));
+        let (freed, is_new) = self.topics.get(&key).map_or((0, true), |old| (old.counted_bytes() as u64, false));
+        let bytes = self.bytes.saturating_sub(freed).saturating_add(kept.counted_bytes() as u64);
         if is_new && limits.messages > 0 && self.topics.len() as u64 >= limits.messages {
             return RetainedOutcome::Refused(RetainedRefusal::Messages);
         }
         if limits.bytes > 0 && bytes > limits.bytes && bytes > self.bytes {
             return RetainedOutcome::Refused(RetainedRefusal::Bytes);
         }
-        self.put(key, Box::new(kept));
+        self.put(kept);
         RetainedOutcome::Stored
     }
 
     /// Stores a message, replacing any existing message under this key.
-    pub(crate) fn put(&mut self, key: Box<str>, kept: Box<StoredMessage>) {
-        self.remove(&key);
-        self.track_message(&key, &kept);
-        self.topics.insert(key, kept);
+    pub(crate) fn put(&mut self, kept: PackedMessage) {
+        let expiry = expiry_entry(&kept);
+        self.bytes = self.bytes.saturating_add(kept.counted_bytes() as u64);
+        if let Some(old) = self.topics.insert(kept) {
+            self.untrack_message(&old);
+        }
+        self.expiring.extend(expiry);
     }
 
     fn remove(&mut self, key: &str) {
         if let Some(old) = self.topics.remove(key) {
-            self.bytes = self.bytes.saturating_sub(old.counted_bytes(key) as u64);
-            if let Some(due) = old.expires_at {
-                self.expiring.remove(&(due, key.into()));
-            }
+            self.untrack_message(&old);
         }
     }
 
-    /// Adds a message that is about to be stored to the byte total and the expiry index.
-    fn track_message(&mut self, key: &str, kept: &StoredMessage) {
-        self.bytes = self.bytes.saturating_add(kept.counted_bytes(key) as u64);
-        if let Some(due) = kept.expires_at {
-            self.expiring.insert((due, key.into()));
+    /// Removes a message from the byte total and the expiry index.
+    fn untrack_message(&mut self, old: &PackedMessage) {
+        self.bytes = self.bytes.saturating_sub(old.counted_bytes() as u64);
+        if let Some(entry) = expiry_entry(old) {
+            self.expiring.remove(&entry);
         }
     }
 
@@ -220,49 +205,13 @@ impl RetainedState {
 
 impl From<StoredState> for RetainedState {
     fn from(stored: StoredState) -> Self {
-        let mut state = RetainedState { last_batches: stored.last_batches, ..RetainedState::default() };
-        for (key, kept) in &stored.topics {
-            state.track_message(key, kept);
-        }
-        state.topics = stored.topics;
-        state
+        let StoredState { topics, last_batches } = stored;
+        let bytes = topics.iter_from("").map(|kept| kept.counted_bytes() as u64).sum();
+        let expiring = topics.iter_from("").filter_map(expiry_entry).collect();
+        RetainedState { topics, last_batches, bytes, expiring, versions: TopicVersions::default() }
     }
 }
 
-impl StoredMessage {
-    fn from_message(message: Message, at: ClusterTime) -> StoredMessage {
-        let expires_at = message.properties.expiry_s.map(|s| ClusterTime(at.0.saturating_add(u64::from(s) * MS_PER_S)));
-        StoredMessage {
-            payload: message.payload.into_boxed_slice(),
-            qos: message.qos,
-            properties: message.properties,
-            expires_at,
-            stored_at: StoredAt(at),
-        }
-    }
-
-    pub(crate) fn is_expired(&self, now: ClusterTime) -> bool {
-        self.expires_at.is_some_and(|due| due <= now)
-    }
-
-    /// Returns the message with its remaining expiry interval at `now`, rounded up, or `None` if it has expired.
-    pub(crate) fn to_message(&self, key: &str, now: ClusterTime) -> Option<Message> {
-        let mut properties = self.properties.clone();
-        RetainedOrigin::remove(&mut properties);
-        if let Some(due) = self.expires_at {
-            let left_ms = due.0.checked_sub(now.0).filter(|left| *left > 0)?;
-            properties.expiry_s = Some(u32::try_from(left_ms.div_ceil(MS_PER_S)).unwrap_or(u32::MAX));
-        }
-        let payload = self.payload.to_vec();
-        Some(Message { topic: topic_of(key), payload, qos: self.qos, retain: true, properties })
-    }
-
-    /// Returns the size that this message counts towards the byte limit.
-    pub(crate) fn counted_bytes(&self, key: &str) -> usize {
-        let MessageProperties { content_type, response_topic, correlation_data, user, .. } = &self.properties;
-        let texts: usize = [content_type, response_topic].into_iter().flatten().map(String::len).sum();
-        let data = correlation_data.as_ref().map_or(0, Vec::len);
-        let user: usize = without_origin(user).iter().map(|(name, value)| name.len() + value.len()).sum();
-        FIXED_BYTES + key.len() + self.payload.len() + texts + data + user
-    }
+fn expiry_entry(message: &PackedMessage) -> Option<(ClusterTime, Box<str>)> {
+    Some((message.expires_at()?, message.key().into()))
 }
