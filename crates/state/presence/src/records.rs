@@ -6,13 +6,14 @@
 
 use crate::Record;
 use hashbrown::HashTable;
+use rollcall_search::{Position, SortedList};
 use rollcall_types::ClientId;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, Visitor},
     ser::SerializeMap as _,
 };
-use std::{collections::BTreeMap, fmt, hash::BuildHasher as _, ops::Bound};
+use std::{cmp::Ordering, fmt, hash::BuildHasher as _, ops::Bound};
 
 /// The number of client records per allocated chunk. All chunks have the same capacity, so a full chunk is never
 /// reallocated and only the last chunk is partly allocated.
@@ -25,7 +26,8 @@ const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The records by client id. Equality compares only the contents. Serialized as a map in id order.
 #[derive(Clone, Default)]
 pub(crate) struct Records {
-    order: BTreeMap<ClientId, SlotIndex>,
+    /// Sorted by the client ids in the slots, so that no id is stored twice.
+    order: SortedList<SlotIndex>,
     index: HashTable<IndexEntry>,
     /// Hashes client ids for the hash index. Each process has a random seed, so clients cannot choose ids that collide.
     /// Nothing outside this file depends on the hash values.
@@ -80,13 +82,15 @@ impl Records {
             return;
         }
         let hash = self.hash(client_id.as_str());
-        let slot = self.slots.put(Slot { client_id: client_id.clone(), record });
+        let at = self.search_order(client_id.as_str()).unwrap_or_else(|at| at);
+        let slot = self.slots.put(Slot { client_id, record });
         self.index.insert_unique(expand_hash(hash), IndexEntry { hash, slot }, |indexed| expand_hash(indexed.hash));
-        self.order.insert(client_id, slot);
+        self.order.insert_at(at, slot);
     }
 
     pub(crate) fn remove(&mut self, client_id: &str) -> Option<Record> {
-        let place = self.order.remove(client_id)?;
+        let at = self.search_order(client_id).ok()?;
+        let place = self.order.remove_at(at);
         if let Ok(indexed) = self.index.find_entry(expand_hash(self.hash(client_id)), |indexed| indexed.slot == place) {
             indexed.remove();
         }
@@ -108,8 +112,8 @@ impl Records {
 
     /// Iterates over the records in id order, beginning at `start`.
     pub(crate) fn range(&self, start: Bound<&str>) -> impl Iterator<Item = (&ClientId, &Record)> {
-        let places = self.order.range::<str, _>((start, Bound::Unbounded));
-        places.filter_map(|(client_id, place)| Some((client_id, &self.slots.get(*place)?.record)))
+        let at = self.order.seek(start, |place, client_id| self.slots.compare(*place, client_id));
+        self.order.iter_from(at).filter_map(|place| self.slots.get(*place)).map(|slot| (&slot.client_id, &slot.record))
     }
 
     /// Iterates over all records in id order, without the ids.
@@ -119,9 +123,9 @@ impl Records {
 
     /// Calls `change` on each record in id order.
     pub(crate) fn for_each_mut(&mut self, mut change: impl FnMut(&ClientId, &mut Record)) {
-        for (client_id, place) in &self.order {
+        for place in self.order.iter() {
             if let Some(slot) = self.slots.get_mut(*place) {
-                change(client_id, &mut slot.record);
+                change(&slot.client_id, &mut slot.record);
             }
         }
     }
@@ -129,7 +133,11 @@ impl Records {
     /// Consumes the collection and yields the records in id order.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = (ClientId, Record)> {
         let Records { order, mut slots, .. } = self;
-        order.into_iter().filter_map(move |(client_id, place)| Some((client_id, slots.take(place)?.record)))
+        order.into_items().filter_map(move |place| slots.take(place)).map(|slot| (slot.client_id, slot.record))
+    }
+
+    fn search_order(&self, client_id: &str) -> Result<Position, Position> {
+        self.order.search_by(|place| self.slots.compare(*place, client_id))
     }
 
     fn hash(&self, client_id: &str) -> u32 {
@@ -163,6 +171,10 @@ impl Slots {
     fn get(&self, place: SlotIndex) -> Option<&Slot> {
         let place = usize::try_from(place).ok()?;
         self.chunks.get(place / CHUNK_SIZE)?.get(place % CHUNK_SIZE)?.as_ref()
+    }
+
+    fn compare(&self, place: SlotIndex, client_id: &str) -> Ordering {
+        self.get(place).map(|slot| slot.client_id.as_str()).cmp(&Some(client_id))
     }
 
     fn get_mut(&mut self, place: SlotIndex) -> Option<&mut Slot> {
@@ -258,6 +270,7 @@ mod tests {
     use crate::{ConnectionDetails, UnpackedConnectionDetails, record::Presence};
     use proptest::prelude::*;
     use rollcall_types::{ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, Owner, Protocol};
+    use std::collections::BTreeMap;
 
     fn record(epoch: u64) -> Record {
         let facts = UnpackedConnectionDetails {
