@@ -1,6 +1,6 @@
 //! Executes [`Query`] requests against the state of an inbox group.
 
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use rollcall_types::{ClientId, ClusterTime, Epoch};
@@ -81,7 +81,7 @@ impl InboxState {
             }
             Query::Filters { prefix, after, limit, member_limit } => {
                 let first = if after < prefix { Included(prefix.as_str()) } else { Excluded(after.as_str()) };
-                let behind = self.routing.filters.subscribers.range::<str, _>((first, Unbounded));
+                let behind = self.routing.filters.subscribers.iter_from(first);
                 let rows = behind
                     .take_while(|(filter, _)| filter.starts_with(prefix))
                     .map(|(filter, users)| self.filter_subscribers(filter, users, *member_limit));
@@ -128,7 +128,7 @@ impl InboxState {
         });
         FilterSubscribers {
             filter: filter.to_string(),
-            offline: users.offline.clone(),
+            offline: users.offline.to_vec(),
             members: page(members, max, member_bytes),
         }
     }

@@ -1,7 +1,7 @@
 //! What a group's driver reads from the state: queues, routes, settings and pending maintenance.
 
 use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::Excluded;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -120,7 +120,7 @@ impl InboxState {
     /// Returns a sorted page of the routes after this filter.
     #[must_use]
     pub fn routes(&self, after: &str, max: usize) -> Vec<Route> {
-        let behind = self.routing.filters.subscribers.range::<str, _>((Excluded(after), Unbounded));
+        let behind = self.routing.filters.subscribers.iter_from(Excluded(after));
         let qos_0 = self.routing.filters.routes_qos_0;
         let routed =
             behind.filter(|(_, users)| users.has_route(qos_0)).map(|(filter, users)| users.route(filter, qos_0));

@@ -7,7 +7,9 @@ use rollcall_filters::SubscriptionTable;
 use rollcall_types::{ClientId, ConditionId, LogIndex, NodeId, QoS, join_condition, split_shared};
 
 use super::conditions::{AcceptedConditions, ConditionIndex};
+use super::filter_map::FilterMap;
 use super::inbox::Slot;
+use super::node_counts::NodeCounts;
 use super::options::Options;
 use super::patterns::{PatternIndex, pattern_route};
 use super::subscribed::StoredSubscription;
@@ -20,7 +22,7 @@ pub(crate) struct FilterIndex {
     pub(crate) conditional: ConditionIndex,
     /// Maps a topic to the keys of the matching shared subscriptions.
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
-    pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
+    pub(crate) subscribers: FilterMap<Subscribers>,
     pub(crate) patterns: PatternIndex,
     /// The number of QoS 1 and 2 subscriptions that are not suspended.
     pub(crate) routed_subscriptions: u64,
@@ -44,8 +46,8 @@ pub(crate) struct Subscribers {
     routed_connected: u32,
     /// The number of routed subscribers that a pattern route stands for.
     folded: u32,
-    /// The number of offline subscribers, grouped by the node of their last connection and sorted by node.
-    pub(crate) offline: Vec<(NodeId, u32)>,
+    /// The number of offline subscribers, grouped by the node of their last connection.
+    pub(crate) offline: NodeCounts,
     pub(crate) members: Option<Box<Members>>,
 }
 
@@ -67,7 +69,7 @@ impl FilterIndex {
 
     /// Reuses the existing allocation of an equal filter string.
     pub(crate) fn intern(&self, filter: &mut Arc<str>) {
-        if let Some((known, _)) = self.subscribers.get_key_value(&**filter) {
+        if let Some((known, _)) = self.subscribers.get_key_value(filter) {
             *filter = known.clone();
         }
     }
@@ -92,7 +94,7 @@ impl FilterIndex {
         // New routes come first, so that a node that has applied only a part of the changes still has a route.
         self.changes.extend(new.and_then(|(new, _)| self.conditional.add_route(new)));
         let shared = split_shared(filter).map(|(_, topics)| topics);
-        let users = self.subscribers.entry(filter.clone()).or_insert_with(|| {
+        let users = self.subscribers.get_or_insert_with(filter, || {
             if let Some(topics) = shared {
                 self.shared.add(filter.clone(), topics, ());
             }
@@ -177,7 +179,7 @@ impl FilterIndex {
 
     /// Announces the filters of all folded subscriptions, and then withdraws the patterns.
     pub(crate) fn unfold_all(&mut self) {
-        for (filter, users) in &mut self.subscribers {
+        for (filter, users) in self.subscribers.iter_mut() {
             if std::mem::take(&mut users.folded) > 0 {
                 self.changes.push(users.route(filter, self.routes_qos_0));
             }
@@ -271,13 +273,8 @@ impl Subscribers {
                 add(&mut self.routed_connected);
             }
         }
-        let Some(node) = away_from else { return };
-        let at = self.offline.binary_search_by_key(&node, |(node, _)| *node).unwrap_or_else(|at| {
-            self.offline.reserve_exact(1);
-            self.offline.insert(at, (node, 0));
-            at
-        });
-        add(&mut self.offline[at].1);
-        self.offline.retain(|(_, count)| *count > 0);
+        if let Some(node) = away_from {
+            self.offline.adjust(node, step);
+        }
     }
 }
