@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod filter_table;
 mod id_table;
 mod levels;
 mod matching;
@@ -14,5 +15,6 @@ mod subscribers;
 mod table;
 mod trie;
 
+pub use filter_table::{AddOutcome, FilterTable, MatchedFilter};
 pub use matching::filter_matches;
-pub use table::{AddOutcome, MatchedFilter, SubscriptionTable};
+pub use table::SubscriptionTable;

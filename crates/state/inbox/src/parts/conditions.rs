@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use rollcall_filters::SubscriptionTable;
+use rollcall_filters::FilterTable;
 use rollcall_types::{ConditionId, LogIndex, QoS, join_condition};
 
 use super::inbox::Slot;
@@ -15,7 +15,7 @@ use crate::query::Route;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConditionIndex {
-    pub(crate) table: SubscriptionTable<Slot, (Options, AcceptedConditions)>,
+    pub(crate) table: FilterTable<Slot, (Options, AcceptedConditions)>,
     /// The number of QoS 1 and 2 subscriptions for each filter, joined with its condition.
     routes: BTreeMap<Arc<str>, u32>,
 }
@@ -46,7 +46,7 @@ impl AcceptedConditions {
 
 impl ConditionIndex {
     pub(crate) fn with_seed(seed: u64) -> Self {
-        ConditionIndex { table: SubscriptionTable::with_seed(seed), routes: BTreeMap::new() }
+        ConditionIndex { table: FilterTable::with_seed(seed), routes: BTreeMap::new() }
     }
 
     pub(crate) fn has_route(&self, subscribed: &StoredSubscription) -> bool {

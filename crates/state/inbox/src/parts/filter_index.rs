@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rollcall_filters::SubscriptionTable;
+use rollcall_filters::{FilterTable, SubscriptionTable};
 use rollcall_types::{ClientId, ConditionId, LogIndex, NodeId, QoS, join_condition, split_shared};
 
 use super::conditions::{AcceptedConditions, ConditionIndex};
@@ -18,7 +18,7 @@ use crate::query::Route;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FilterIndex {
     /// The non-shared subscriptions without a condition.
-    pub(crate) plain: SubscriptionTable<Slot, Options>,
+    pub(crate) plain: FilterTable<Slot, Options>,
     pub(crate) conditional: ConditionIndex,
     /// Maps a topic to the keys of the matching shared subscriptions.
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
@@ -63,7 +63,7 @@ pub(crate) type IndexedSubscription<'a> = (&'a StoredSubscription, Option<NodeId
 
 impl FilterIndex {
     pub(crate) fn with_seed(seed: u64) -> FilterIndex {
-        let (plain, shared) = (SubscriptionTable::with_seed(seed), SubscriptionTable::with_seed(seed));
+        let (plain, shared) = (FilterTable::with_seed(seed), SubscriptionTable::with_seed(seed));
         FilterIndex { plain, shared, conditional: ConditionIndex::with_seed(seed), ..FilterIndex::default() }
     }
 
