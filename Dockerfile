@@ -8,14 +8,18 @@ ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
+# PGO=1 adds profile-guided optimization, as in the published images. It compiles twice.
+ARG PGO=0
+RUN if [ "$PGO" = 1 ]; then rustup component add llvm-tools; fi
 WORKDIR /build
 COPY . .
 # The commit for `rollcall --version`: the build context has no Git history.
 ARG ROLLCALL_COMMIT
 # Strip the debug information, which is four fifths of the binary.
-RUN cargo build --profile dist --locked --bin rollcall \
+RUN if [ "$PGO" != 1 ]; then export ROLLCALL_PGO_PROFILE=off; fi \
+ && program=$(crates/tools/xtask/packaging/optimize) \
  && mkdir -p /image/usr/local/bin \
- && strip -o /image/usr/local/bin/rollcall target/dist/rollcall \
+ && strip -o /image/usr/local/bin/rollcall "$program" \
  && crates/tools/xtask/packaging/licenses /image/usr/share/doc/rollcall \
  && cp deploy/healthcheck /image/usr/local/bin/rollcall-healthcheck \
  && cp deploy/entrypoint /image/usr/local/bin/rollcall-entrypoint \

@@ -21,16 +21,16 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The packages need this container's glibc, 2.35, or a newer one.
     container: ubuntu:22.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
       # Without Git, the checkout would have no commit for `rollcall --version`.
       - name: Install the build tools
         shell: bash
         run: |
           apt-get update
-          DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends build-essential ca-certificates curl git
+          DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends build-essential ca-certificates curl git openssl python3
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          curl --proto '=https' --fail --silent --show-error https://sh.rustup.rs | sh -s -- -y --profile minimal --default-toolchain 1.95.0
+          curl --proto '=https' --fail --silent --show-error https://sh.rustup.rs | sh -s -- -y --profile minimal --default-toolchain 1.95.0 --component llvm-tools
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
       - uses: actions/checkout@v5
         with:
@@ -45,12 +45,13 @@ jobs:
   macos:
     needs: ci
     runs-on: macos-26
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: rustup default 1.95.0
+      - run: rustup component add llvm-tools
       - run: cargo xtask release --tag "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v6
         with:
@@ -65,7 +66,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     permissions:
       contents: read
       packages: write

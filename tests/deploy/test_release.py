@@ -1,5 +1,5 @@
 """The program, the chart and the changelog agree on the version, and the release command rejects any other.
-A release is published only with the files of all platforms."""
+A release is published only with the files of all platforms, and its program is built with a profile if possible."""
 
 import os
 import re
@@ -43,6 +43,57 @@ class Versions(unittest.TestCase):
             result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
             self.assertEqual(result.returncode, 1)
             self.assertIn(VERSION, result.stderr)
+
+
+class Optimizing(unittest.TestCase):
+    PROFILE = b"\xfflprofi\x81"
+
+    def setUp(self) -> None:
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="with space ")))
+        (self.folder / "merged").write_bytes(self.PROFILE)
+        self.fake("rustc", 'if [ "$1" = -vV ]; then echo "LLVM version: 22.1.2"; else echo host; fi')
+        self.fake("cargo", 'echo "cargo $* [$CARGO_ENCODED_RUSTFLAGS]" >&2')
+        self.fake("python3", "echo trained")
+        self.fake("llvm-profdata", '[ "$2" = --version ] && echo "  LLVM version 22.1.0" || cp "${0%/*}/merged" "$4"')
+
+    def fake(self, tool: str, script: str) -> None:
+        (self.folder / tool).write_text(f"#!/bin/sh\n{script}\n")
+        (self.folder / tool).chmod(0o755)
+
+    def optimize(self, **variables: str) -> tuple[subprocess.CompletedProcess[str], list[tuple[str, str]]]:
+        """Also returns Cargo's arguments and rustc's flags for each build."""
+        variables |= {"PATH": f"{self.folder}:{os.environ['PATH']}", "CARGO_TARGET_DIR": str(self.folder)}
+        command = [ROOT / "crates/tools/xtask/packaging/optimize"]
+        result = subprocess.run(command, env=variables, capture_output=True, text=True, check=False, timeout=30)
+        return result, re.findall(r"^cargo (.*) \[(.*)\]$", result.stderr, re.M)
+
+    def test_the_two_builds_differ_only_in_rustc_flags_and_keep_the_callers(self) -> None:
+        result, (first, second) = self.optimize(RUSTFLAGS="-C a")
+        self.assertEqual(result.stdout, f"{self.folder}/host/dist/rollcall\n")
+        self.assertEqual(first[0], second[0])
+        self.assertIn("-C\x1fa\x1f-Cprofile-generate\x1f", first[1])
+        self.assertEqual(Path(second[1].removeprefix("-C\x1fa\x1f-Cprofile-use=")).read_bytes(), self.PROFILE)
+
+    def test_a_missing_or_mismatched_tool_gives_a_notice_and_a_build_without_a_profile(self) -> None:
+        self.fake("old", "echo Debian LLVM version 14.0.6")
+        for tool, reason in (("missing", "cannot run missing"), ("old", "LLVM 14, but rustc uses 22")):
+            result, [(_, flags)] = self.optimize(LLVM_PROFDATA=tool)
+            self.assertEqual((result.returncode, result.stdout, flags), (0, f"{self.folder}/dist/rollcall\n", ""))
+            self.assertIn(reason, result.stderr)
+
+    def test_a_given_profile_needs_one_build_and_no_tool(self) -> None:
+        _, [(_, flags)] = self.optimize(ROLLCALL_PGO_PROFILE=f"{self.folder}/merged", LLVM_PROFDATA="missing")
+        self.assertIn("-Cprofile-use=", flags)
+
+    def test_an_invalid_profile_is_rejected_before_compiling(self) -> None:
+        for name in ("missing", "cargo"):
+            result, builds = self.optimize(ROLLCALL_PGO_PROFILE=f"{self.folder}/{name}")
+            self.assertEqual((result.returncode, builds), (1, []))
+
+    def test_a_failed_training_fails_the_build(self) -> None:
+        self.fake("python3", "exit 1")
+        result, builds = self.optimize()
+        self.assertEqual((result.returncode, result.stdout, len(builds)), (1, "", 1))
 
 
 class Publishing(unittest.TestCase):

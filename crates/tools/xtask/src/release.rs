@@ -5,7 +5,7 @@ use crate::step::{Program, Step};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Package this binary instead of compiling one with the `dist` profile.
+    /// Package this binary instead of compiling one with link-time and profile-guided optimization.
     #[arg(long, value_name = "PATH")]
     binary: Option<String>,
     /// Fail unless this tag, such as v1.2.3, matches the workspace's version.
