@@ -22,7 +22,7 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 41] = [
+const PARTS: [(&str, &[&str]); 42] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("messages", &["simulate", "--fleet", "--seeds", "200", "--first", "SEED"]),
@@ -58,6 +58,7 @@ const PARTS: [(&str, &[&str]); 41] = [
     ("fleet-status-damage", &["fleet", "status-damage"]),
     ("fleet-status-cost", &["fleet", "status-cost"]),
     ("fleet-apply", &["fleet", "apply"]),
+    ("capacity", &["capacity", "3", "9", "--check", "2.5"]),
     ("storm", &["storm"]),
     ("outages", &["outages"]),
     ("kubernetes", &["kubernetes"]),

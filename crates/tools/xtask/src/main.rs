@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod campaign;
+mod capacity;
 mod count;
 mod descendants;
 mod earlier_release;
@@ -197,6 +198,9 @@ enum Command {
     /// Count instructions, allocations, system calls and wake-ups per message and per status query. Requires Valgrind
     /// and Python.
     Count(count::Arguments),
+    /// Compare the throughput of cluster sizes and partition counts, with an equal CPU share for each node. Uses a
+    /// release build, or the binary in `ROLLCALL_BIN`. Requires root, Linux and Python.
+    Capacity(capacity::Arguments),
     /// Run a large fleet on default settings. Uses a release build, or the binary in `ROLLCALL_BIN`.
     #[command(subcommand)]
     Fleet(fleet::Scenario),
@@ -243,7 +247,7 @@ enum Command {
     },
     /// Build a Debian package and an archive in `target/packages/`. Requires Debian's dpkg-dev and binutils.
     Package {
-        /// Package this binary instead of compiling one with the `dist` profile.
+        /// Package this binary instead of compiling one with link-time and profile-guided optimization.
         #[arg(long, value_name = "PATH")]
         binary: Option<String>,
     },
@@ -331,6 +335,7 @@ fn main() -> ExitCode {
         Command::Kubernetes { from } => return run_with_earlier_releases(from, 1, plan::kubernetes),
         Command::Soak { minutes, rate } => (plan::soak(minutes, rate), false),
         Command::Count(arguments) => (count::steps(&arguments), false),
+        Command::Capacity(arguments) => (capacity::steps(&arguments), false),
         Command::Fleet(scenario) => (fleet::steps(scenario), false),
         Command::Storm { clients, events } => (plan::storm(clients, events), false),
         Command::Outages { messages, silence_s } => (plan::outages(messages, silence_s), false),
