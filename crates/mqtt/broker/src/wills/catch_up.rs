@@ -58,8 +58,8 @@ impl FeedCatchUp {
             && !Mutant::SubscribesBehindFeed.is_on()
     }
 
-    pub(super) fn record_early_routes(&self, are_new: bool) {
-        self.early_routes.fetch_add(are_new.into(), Ordering::SeqCst);
+    pub(super) fn record_early_routes(&self) {
+        self.early_routes.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Counts the routes that were added without a round: by a resumed session, or ahead of their subscription.

@@ -89,9 +89,11 @@ fn a_frozen_bystander_delays_no_connack_and_no_suback_for_announced_routes() {
         c.subscribe(&neighbours[0], "all/#", AtLeastOnce);
         let fleet = begin_fleet(c);
         c.subscribe(&fleet[0], "all/#", AtLeastOnce);
+        // This route is known for the node, and will be new only in the group.
+        c.subscribe(&neighbours[0], "unrelated", AtLeastOnce);
         let _ = c.within(600, "confirmation", |c| leader_state_is(c, 0, |state| state.routes_to_confirm().is_none()));
         c.freeze(5);
-        let unrelated = fleet[1].subscribe("unrelated", AtLeastOnce);
+        let unrelated = c.connect(3, Connect::persistent("backend")).subscribe("unrelated", AtLeastOnce);
         c.until("a new route", |c| leader_state_is(c, 0, |state| state.subscription_routing().broadcast == 2));
         for (node, is_resumed) in [(3, false), (4, true)] {
             let car = c.begin_connect(node, Connect::persistent("car"));
