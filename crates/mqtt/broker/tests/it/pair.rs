@@ -73,6 +73,10 @@ impl SessionLinks for Direct {
     }
 
     async fn flush(&self, node: NodeId) {
+        // An import into an inbox also flushes the new node.
+        if node == self.local_node_id() {
+            return;
+        }
         assert_eq!(node, OLD);
         for (broker, topic, qos) in self.arrives.lock().unwrap().drain(..) {
             broker.delivery.deliver_local(message_at(topic, qos));

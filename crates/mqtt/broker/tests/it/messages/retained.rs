@@ -143,14 +143,16 @@ async fn retained_delivery_stops_when_the_subscription_is_removed_and_pauses_whi
 }
 
 #[tokio::test]
-async fn an_acknowledged_retained_message_is_stored_before_delivery() {
+async fn a_retained_message_is_stored_before_delivery() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
     let (soon, sure) = (retained("t", QoS::AtMostOnce), retained("t", QoS::AtLeastOnce));
+    let (_commit, late) = tokio::sync::oneshot::channel();
+    *store.kept_late.lock().unwrap() = Some(late);
     assert!(matches!(world.broker.publisher.publish(a.connection(), &sure, None), PublishProgress::Preparing(_)));
     let matched = PublishOutcome::Accepted { matched: true };
-    assert_eq!(world.publish(a.connection(), &soon), matched);
+    assert_eq!(world.broker.publisher.publish(a.connection(), &soon, None).outcome().await, matched);
     assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).outcome().await, matched);
     assert_eq!((store.kept.lock().unwrap().len(), topics(a.connection()).len()), (2, 2));
     for (error, verdict) in [
@@ -280,7 +282,7 @@ async fn a_publish_after_suback_is_delivered_once_as_live_even_if_already_retain
     world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "#");
     world.broker.retained.release_live_messages(a.connection());
-    world.publish(a.connection(), &retained("t", QoS::AtMostOnce));
+    world.broker.publisher.publish(a.connection(), &retained("t", QoS::AtMostOnce), None).outcome().await;
     assert_eq!(topics(a.connection()), [""; 0], "the store has not answered yet");
     let got = arrived(a.connection(), 2).await;
     assert_eq!(flagged(&got), [("u", true), ("t", false)]);
