@@ -10,6 +10,8 @@ pub(crate) struct Inbound {
     /// The number of messages carried over from earlier connections. They do not count against Receive Maximum, which
     /// restarts with each connection (MQTT 5.0, 4.9).
     carried_over: usize,
+    /// The sum of `reuses` in `waiting`.
+    reused: u16,
     /// True if the connection is about to close. New QoS 2 messages then get no response, so that the client resends
     /// them on its next connection.
     pub(crate) is_closing: bool,
@@ -26,6 +28,8 @@ pub(crate) enum Stage {
         resent: bool,
         /// The DUP flag of the PUBLISH that is being dispatched.
         dup: bool,
+        /// The number of further QoS 1 messages that are being dispatched with this identifier.
+        reuses: u16,
     },
     /// QoS 2: the broker sent PUBREC and is waiting for PUBREL (MQTT-4.3.3-10).
     Received {
@@ -71,8 +75,17 @@ impl Inbound {
         publish: &InboundPublish,
         max: usize,
     ) -> InboundDecision {
-        let in_flight = self.waiting.len();
+        let is_full = self.waiting.len() + usize::from(self.reused) >= max.saturating_add(self.carried_over);
         match self.waiting.get_mut(&packet_id) {
+            // Some firmware always uses one identifier. Without the DUP flag, this is no retransmission.
+            Some(Stage::Dispatching { exactly_once: false, reuses, .. }) if !publish.exactly_once && !publish.dup => {
+                if is_full || self.reused == u16::MAX {
+                    return InboundDecision::TooManyInFlight;
+                }
+                *reuses += 1;
+                self.reused += 1;
+                InboundDecision::New
+            }
             Some(Stage::Dispatching { resent: asked_again, .. }) => {
                 *asked_again = true;
                 InboundDecision::Pending
@@ -82,12 +95,17 @@ impl Inbound {
                 Some(bytes) if bytes == publish.bytes => InboundDecision::TooManyDuplicates,
                 _ => InboundDecision::Duplicate,
             },
-            None if in_flight >= max.saturating_add(self.carried_over) => InboundDecision::TooManyInFlight,
+            None if is_full => InboundDecision::TooManyInFlight,
             None if self.is_closing && publish.exactly_once => InboundDecision::Pending,
             None => {
                 self.waiting.insert(
                     packet_id,
-                    Stage::Dispatching { exactly_once: publish.exactly_once, resent: false, dup: publish.dup },
+                    Stage::Dispatching {
+                        exactly_once: publish.exactly_once,
+                        resent: false,
+                        dup: publish.dup,
+                        reuses: 0,
+                    },
                 );
                 InboundDecision::New
             }
@@ -99,6 +117,12 @@ impl Inbound {
     pub(crate) fn finish_dispatch(&mut self, packet_id: NonZeroU16, keep: bool) {
         if keep {
             self.waiting.insert(packet_id, RECEIVED);
+        } else if self.reused > 0
+            && let Some(Stage::Dispatching { reuses, .. }) = self.waiting.get_mut(&packet_id)
+            && *reuses > 0
+        {
+            *reuses -= 1;
+            self.reused -= 1;
         } else {
             self.waiting.remove(&packet_id);
         }
@@ -137,6 +161,7 @@ impl Inbound {
             }
         }
         self.carried_over = self.waiting.len();
+        self.reused = 0;
         self.is_closing = false;
     }
 
@@ -154,6 +179,22 @@ impl Inbound {
 
     pub(crate) fn restore(received: impl IntoIterator<Item = NonZeroU16>) -> Self {
         let waiting: BTreeMap<_, _> = received.into_iter().map(|packet_id| (packet_id, RECEIVED)).collect();
-        Inbound { carried_over: waiting.len(), waiting, is_closing: false }
+        Inbound { carried_over: waiting.len(), waiting, reused: 0, is_closing: false }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_qos_1_message_that_reuses_an_identifier_is_dispatched_and_counts_as_in_flight() {
+        use InboundDecision::{New, Pending, TooManyInFlight};
+        let (mut inbound, id) = (Inbound::default(), NonZeroU16::MIN);
+        for _ in 0..2 {
+            let receive = |dup| inbound.receive_publish(id, &InboundPublish { exactly_once: false, dup, bytes: 1 }, 2);
+            assert_eq!([false, true, false, false].map(receive), [New, Pending, New, TooManyInFlight]);
+            (0..2).for_each(|_| inbound.finish_dispatch(id, false));
+        }
     }
 }
