@@ -48,6 +48,7 @@ services:
       args:
         BUILD_IMAGE: ${BUILD_IMAGE:-rust:1-bookworm}
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
+        PGO: ${PGO:-0}
     environment:
       <<: *settings
       ROLLCALL_NODE__NAME: n1
