@@ -90,7 +90,7 @@ pub(crate) struct SupersededTopics {
 }
 
 impl SupersededTopics {
-    /// A QoS 0 message is routed before it is committed, so even a later read can return the message that it replaces.
+    /// A QoS 0 message may be routed before it is committed, so even a later read can return the one that it replaces.
     pub(crate) fn insert(&mut self, message: &Message) {
         if !self.is_reading && message.qos > QoS::AtMostOnce {
             return;

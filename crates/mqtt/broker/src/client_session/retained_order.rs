@@ -77,7 +77,7 @@ impl ClientSession {
             if !inner.has_capacity_for_retained(limits) {
                 return Ok(RetainedOfferResult::RetryLater);
             }
-            match inner.session.offer(delivery, limits, now) {
+            match inner.session.offer_retained(delivery, limits, now) {
                 OfferResult::Queued | OfferResult::QueuedWithEvictions(_) => {}
                 OfferResult::Full => return Ok(RetainedOfferResult::RetryLater),
                 OfferResult::NotStored => return Err(SessionClosed),

@@ -69,8 +69,8 @@ pub(crate) struct RetainedRequest {
     /// The position at which the next page starts.
     pub(super) next: RetainedPosition,
     candidates: Candidates,
-    /// Set if the other nodes must commit their retained wills first, in a round after this one.
-    flush_after: Option<u64>,
+    /// False until the request has its first turn.
+    has_started: bool,
     /// The number of the SUBSCRIBE, after which live messages supersede retained ones.
     subscribe: u64,
     created_at: Instant,
@@ -115,7 +115,7 @@ impl Retained {
             while scheduler.reading.len() < READ_CONCURRENCY
                 && let Some(mut request) = scheduler.ready.pop_front()
             {
-                match request.flush_after.take() {
+                match self.start_once(&mut request) {
                     Some(outdated) => scheduler.delayed.spawn(self.clone().flush_peers(outdated, request)),
                     None => scheduler.reading.spawn(self.clone().serve_page(request)),
                 };
@@ -160,7 +160,7 @@ impl Retained {
     }
 
     fn schedule_request(&self, scheduler: &mut Scheduler, mut request: Box<RetainedRequest>) {
-        request.flush_after = self.peer_flush.prepare(&request.filter);
+        request.has_started = false;
         match scheduler.waiting_by_connection.get_mut(&request.connection.number) {
             Some(behind) if behind.len() >= REQUESTS_PER_CONNECTION_MAX => {
                 self.metrics.record_dropped(DropReason::RetainedUnavailable);
@@ -206,6 +206,15 @@ impl Retained {
         if let Some((_, connection)) = scheduler.held_back.pop_front() {
             self.release_overdue(&connection, longest);
         }
+    }
+
+    /// Later wills supersede the stored messages. Returns a round if earlier ones must be committed first.
+    fn start_once(&self, request: &mut RetainedRequest) -> Option<u64> {
+        if std::mem::replace(&mut request.has_started, true) {
+            return None;
+        }
+        request.connection.session.begin_retained_read(request.subscribe);
+        self.peer_flush.prepare(&request.filter)
     }
 
     async fn flush_peers(self: Arc<Self>, outdated: u64, request: Box<RetainedRequest>) -> Box<RetainedRequest> {
@@ -407,7 +416,7 @@ impl RetainedRequest {
             subscription_id,
             next,
             candidates: Candidates::NotProbed,
-            flush_after: None,
+            has_started: false,
             created_at: Instant::now(),
             awaiting_live_since: None,
             last_progress_at: Instant::now(),

@@ -223,6 +223,15 @@ impl Session {
         self.queue.offer(delivery, limits)
     }
 
+    /// Queues a message from the retained store. It waits behind no barrier, where the topic's next message from the
+    /// inbox would overtake it.
+    pub fn offer_retained(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> OfferResult {
+        let barriers = self.barriers.take();
+        let result = self.offer(delivery, limits, now);
+        self.barriers = barriers;
+        result
+    }
+
     /// Evicts the oldest queued messages until this one fits, and returns how many were evicted. QoS 0 messages are
     /// evicted first, and a QoS 0 message never evicts QoS 1 or 2 messages.
     pub fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {

@@ -165,3 +165,22 @@ fn a_qos_0_value_follows_the_stored_one_at_the_end_of_a_backlog() {
         ensure(watcher.payloads()[8..] == ["old", "new"], "the QoS 0 value overtook the backlog")
     });
 }
+
+#[test]
+fn a_stored_qos_0_value_precedes_its_successor_while_another_device_reconnects() {
+    passes(Setup::default(), |c: &mut Cluster| {
+        let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::persistent("watcher")));
+        device.publish_retained("status", "old", QoS::AtMostOnce);
+        c.subscribe(&watcher, "lamp", QoS::AtLeastOnce);
+        c.run(500);
+        // The takeover places a barrier, whose position stays unknown.
+        let reads = c.lose(Calls::of(Kind::InboxRead).from(4));
+        let _lamps = [1, 2].map(|node| c.connect(node, Connect::clean("lamp").will("lamp", "will", QoS::AtLeastOnce)));
+        c.subscribe(&watcher, "status", QoS::AtLeastOnce);
+        c.run(300);
+        let stored = device.publish_retained("status", "new", QoS::AtLeastOnce);
+        c.until("the PUBACK", |_| stored.is_acked());
+        c.release(reads);
+        c.expect_payloads(&watcher, &["old", "will", "new"])
+    });
+}
