@@ -172,6 +172,9 @@ fn a_stored_qos_0_value_precedes_its_successor_while_another_device_reconnects()
         let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::persistent("watcher")));
         device.publish_retained("status", "old", QoS::AtMostOnce);
         c.subscribe(&watcher, "lamp", QoS::AtLeastOnce);
+        // A filter that the inbox group already has needs no read.
+        let other = c.connect(5, Connect::persistent("other"));
+        c.subscribe(&other, "status", QoS::AtLeastOnce);
         c.run(500);
         // The takeover places a barrier, whose position stays unknown.
         let reads = c.lose(Calls::of(Kind::InboxRead).from(4));
