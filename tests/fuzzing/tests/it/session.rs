@@ -70,6 +70,7 @@ fn generated_sequences_cover_the_rare_steps() {
         "PUBREC of nothing",
         "PUBLISH under way",
         "PUBLISH received",
+        "a reused packet id",
         "PUBREC owed",
         "a failure without a code",
         "a late verdict",

@@ -48,6 +48,8 @@ struct Handing {
     asked_again: bool,
     /// It came over an earlier link.
     late: bool,
+    /// The number of messages with this packet id, which a client may reuse at QoS 1.
+    messages: usize,
 }
 
 #[derive(Debug)]
@@ -362,7 +364,7 @@ impl World {
             Protocol::V5 => usize::from(self.limits.receive_maximum),
             _ => INBOUND_MAX_V3,
         };
-        if let Some(one) = self.handing.get_mut(&id) {
+        if let Some(one) = self.handing.get_mut(&id).filter(|one| one.exactly_once || exactly_once || dup) {
             one.asked_again = true;
             return self.expect("PUBLISH under way", &effects, &[]);
         }
@@ -376,10 +378,15 @@ impl World {
             };
             return self.expect("PUBLISH received", &effects, &[Effect::Send(answer)]);
         }
-        if self.handing.len() + self.received.len() >= most + self.earlier {
+        if self.handing.values().map(|one| one.messages).sum::<usize>() + self.received.len() >= most + self.earlier {
             return self.expect_end("more than Receive Maximum", &effects);
         }
-        self.handing.insert(id, Handing { exactly_once, asked_again: false, late: false });
+        let unused = Handing { exactly_once, asked_again: false, late: false, messages: 0 };
+        let one = self.handing.entry(id).or_insert(unused);
+        one.messages += 1;
+        if one.messages > 1 {
+            self.seen.insert("a reused packet id");
+        }
         let receipt = Some(Receipt { packet_id: id, exactly_once });
         self.expect("PUBLISH", &effects, &[Effect::Publish { message, receipt }])
     }
@@ -406,7 +413,8 @@ impl World {
         };
         let effects =
             self.handle(Event::Published { receipt: Receipt { packet_id: id, exactly_once }, outcome: verdict });
-        self.handing.remove(&id);
+        self.handing.entry(id).and_modify(|one| one.messages -= 1);
+        self.handing.retain(|_, one| one.messages > 0);
         if exactly_once && matches!(code, ReasonCode::Success | ReasonCode::NoMatchingSubscribers) {
             self.received.insert(id);
         }
