@@ -87,3 +87,5 @@ pub const RESTRICTED_TOKENS: u8 = 9;
 pub const REVOCATION_LISTS: u8 = 9;
 /// A node can query whether an inbox already has the subscriptions of a SUBSCRIBE.
 pub const STORED_SUBSCRIPTIONS: u8 = 9;
+/// A partition's leader confirms to other nodes that its retained wills are committed.
+pub const RETAINED_WILL_FLUSHES: u8 = 9;

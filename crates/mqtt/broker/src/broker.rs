@@ -151,7 +151,7 @@ impl Broker {
         let claims = ClaimTracker::new(&resources, &sessions);
         let system_topics =
             SystemTopics::new(&resources, &limits, &delivery, &sessions, &inboxes, retained_store.clone());
-        let retained = Retained::new(&resources, &delivery, &system_topics, retained_store);
+        let retained = Retained::new(&resources, &delivery, &system_topics, retained_store, inboxes.log.clone());
         let inbox_writer = InboxWriter::new(&resources, &inboxes, &shared);
         let queue_check = QueueCheck::new(&resources, &inboxes);
         let point_to_point = PointToPoint::new(&resources, &delivery);

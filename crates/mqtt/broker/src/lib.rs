@@ -132,7 +132,7 @@ pub use publish::{
     slow_subscribers::SlowSubscribers,
 };
 pub use reconcile::{ReconcileReport, Reconciler};
-pub use retained::Retained;
+pub use retained::{Retained, queued_wills::QueuedWills};
 pub use rollcall_resources::integration::TraceEvent;
 pub use session_events::{SessionEvents, event_message};
 pub use sessions::{

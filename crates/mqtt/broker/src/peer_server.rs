@@ -102,7 +102,13 @@ impl PeerServer {
             PeerRequest::FlushWill { partition, through, client_id, topic } => {
                 encode_flushed(self.wills.flush_one(partition, through, &client_id, &topic).await)
             }
-            PeerRequest::FlushRetained(wills) => encode_flushed(self.wills.flush_retained(wills).await),
+            PeerRequest::FlushRetained(wills) => encode(
+                &self.wills.flush_retained(wills).await.map_or(PeerReply::Unavailable, PeerReply::RetainedFlushed),
+            ),
+            PeerRequest::RetainedStalled(node) => {
+                self.wills.retained.peer_flush.record_stall(node);
+                encode(&PeerReply::None)
+            }
             PeerRequest::StandbyWills(partition, request) => {
                 encode(&PeerReply::StandbyWills(self.wills.failover.handle(partition, &request)))
             }

@@ -182,6 +182,8 @@ pub enum PeerRequest {
     FlushRetained(BTreeMap<PartitionId, FeedPosition>),
     /// Counts the node's connections that the list would close, as a `PolicyImpact`. Read-only. Needs format 9.
     RevocationImpact(Box<RevocationList>),
+    /// The sender is about to route retained messages that it has not committed yet.
+    RetainedStalled(NodeId),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -269,6 +271,8 @@ pub enum PeerReply {
     Refresh(RefreshProgress),
     CongestedTopics(Vec<CongestedTopic>),
     Losses(Vec<ClientLoss>),
+    /// The requested partitions whose retained wills the node has stored as their leader.
+    RetainedFlushed(Vec<PartitionId>),
 }
 
 /// The recipients on one node that a waiting source delays.

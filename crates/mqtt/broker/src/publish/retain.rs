@@ -2,6 +2,7 @@
 //!
 //! The message enters the store's queue when it arrives, which fixes its order within the topic. It then waits for the
 //! commit among its publisher's unrouted messages. A new subscription thus finds it in the store or receives it live.
+//! If the commit stalls, the message is routed anyway, and new subscriptions wait instead (`retained/peer_flush.rs`).
 
 use crate::{
     delivery::outcome::{PreDispatchFuture, PublishProgress, UNMATCHED},
@@ -20,7 +21,7 @@ use tokio::{
 /// How long a message waits for space in the store's queue, and then for its commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout once the connection has ended, because its inbox, its will and its successor wait only briefly.
-const CLOSING_TIMEOUT: Duration = Duration::from_millis(200);
+const CLOSING_TIMEOUT: Duration = Duration::from_millis(150);
 
 pub(super) struct RetainedPublish<O> {
     publisher: Arc<Publisher>,
@@ -58,12 +59,14 @@ impl<O: Origin> RetainedPublish<O> {
             Ok(mut commit) => {
                 let (deadline, overdue) = (Instant::now() + COMMIT_TIMEOUT, self.until_overdue());
                 let (report, committed) = oneshot::channel();
+                let stall = self.stall_report();
                 let routed = self.unrouted().route_after_commit(async move {
                     let result = tokio::select! {
                         biased;
                         result = self.require_commit(&mut commit, deadline) => result,
                         () = overdue => {
                             self.publisher.retained.commit_in_background(commit);
+                            stall.await;
                             return Ok(());
                         }
                     };
@@ -113,18 +116,23 @@ impl<O: Origin> RetainedPublish<O> {
         };
         match submitted {
             Ok(mut commit) => {
-                let overdue = timeout(COMMIT_TIMEOUT, self.until_overdue());
+                let (overdue, stall) = (timeout(COMMIT_TIMEOUT, self.until_overdue()), self.stall_report());
                 self.unrouted().route_after_commit(async move {
                     tokio::select! {
                         biased;
                         _ = &mut commit => {}
-                        _ = overdue => self.publisher.retained.commit_in_background(commit),
+                        _ = overdue => {
+                            self.publisher.retained.commit_in_background(commit);
+                            stall.await;
+                        }
                     }
                     Ok(())
                 })
             }
             Err(RetainError::Busy) => {
-                self.publisher.retained.store_in_background(&self.message, self.from.client_id());
+                if self.publisher.retained.store_in_background(&self.message, self.from.client_id()) {
+                    return self.unrouted().route_after_commit(self.stall_report().map(Ok));
+                }
                 self.publisher.route(&self.from, &self.message)
             }
             Err(error) => {
@@ -132,6 +140,13 @@ impl<O: Origin> RetainedPublish<O> {
                 self.publisher.route(&self.from, &self.message)
             }
         }
+    }
+
+    /// Call it once the message is queued, so that messages that stall together share one report.
+    fn stall_report(&self) -> impl Future<Output = ()> + use<O> {
+        let retained = self.publisher.retained.clone();
+        let outdated = retained.peer_flush.stall_reports.latest();
+        async move { Box::pin(retained.peer_flush.report_stall(outdated)).await }
     }
 
     fn until_overdue(&self) -> impl Future<Output = ()> + use<O> {

@@ -217,8 +217,9 @@ impl Retained {
         self.peer_flush.prepare(&request.filter)
     }
 
-    async fn flush_peers(self: Arc<Self>, outdated: u64, request: Box<RetainedRequest>) -> Box<RetainedRequest> {
+    async fn flush_peers(self: Arc<Self>, outdated: u64, mut request: Box<RetainedRequest>) -> Box<RetainedRequest> {
         self.peer_flush.wait(outdated).await;
+        request.record_progress();
         request
     }
 

@@ -7,6 +7,7 @@ mod candidates;
 pub(crate) mod delivery;
 pub(crate) mod inbox_copy;
 mod peer_flush;
+pub(crate) mod queued_wills;
 
 use crate::{
     conditions::ConditionEvaluator,
@@ -25,7 +26,9 @@ use crate::{
     system_topics::SystemTopics,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{LeaseGate, LossReason, RetainError, RetainedCommit, RetainedPosition, RetainedStore};
+use rollcall_contracts::{
+    InboxLog, LeaseGate, LossReason, RetainError, RetainedCommit, RetainedPosition, RetainedStore,
+};
 use rollcall_session::{PublishOutcome, RequestedSubscription};
 use rollcall_types::{ClientId, Message, QoS, RetainedVersion, split_shared};
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
@@ -62,6 +65,7 @@ impl Retained {
         delivery: &Arc<LocalDelivery>,
         system_topics: &Arc<SystemTopics>,
         retained_store: Option<Arc<dyn RetainedStore>>,
+        inbox_log: Option<Arc<dyn InboxLog>>,
     ) -> Arc<Self> {
         let (command_sender, waiting) = mpsc::channel(REQUESTS_MAX);
         Arc::new(Retained {
@@ -73,7 +77,7 @@ impl Retained {
             delivery: delivery.clone(),
             system_topics: system_topics.clone(),
             store: retained_store,
-            peer_flush: PeerFlush::new(resources),
+            peer_flush: PeerFlush::new(resources, inbox_log),
             late_commits: TaskTracker::new(),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             read_permits: Semaphore::new(READ_CONCURRENCY),

@@ -1,38 +1,81 @@
-//! Lets the other nodes commit their retained wills before a new subscription reads the store.
+//! Makes a new subscription wait for the commit of the retained messages that were delivered before it.
 //!
-//! Every node delivers a will without waiting for its commit. A subscription in between would keep the old value.
+//! Every node delivers a will without waiting for its commit, and a publish is routed if its commit stalls. A
+//! subscription in between would keep the old value. Nodes learn of wills from the feeds, and of stalls from each other.
 
 use crate::{
-    peers::{PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer, wire::PeerRequest},
+    peers::{
+        PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
+        wire::{PeerReply, PeerRequest},
+    },
     resources::Resources,
+    retained::queued_wills::QueuedWills,
     rounds::Rounds,
+    wills::progress::RETRY_DELAY,
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_contracts::PresenceStore;
-use rollcall_types::{FeedPosition, NodeId, PartitionId};
-use std::{collections::BTreeMap, sync::Arc};
+use rollcall_contracts::{InboxLog, PresenceStore, SessionLinks};
+use rollcall_types::{FeedPosition, NodeId, PartitionId, formats};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
+use tokio_util::task::TaskTracker;
+
+/// Covers the fence of a failed node and an election. A partition without a quorum must not withhold all other topics.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a message whose commit has stalled waits for the other nodes to know that.
+const STALL_REPORT_TIMEOUT: Duration = Duration::from_millis(25);
 
 type Positions = BTreeMap<PartitionId, FeedPosition>;
+
+/// What may have been delivered without being committed.
+#[derive(Clone, Default)]
+struct Unconfirmed {
+    /// The last retained will that this node has passed in each feed.
+    wills: Positions,
+    /// The number of stalls that each node has reported.
+    stalls: BTreeMap<NodeId, u64>,
+}
 
 pub(crate) struct PeerFlush {
     peers: PeerClient,
     store: Arc<dyn PresenceStore>,
+    log: Option<Arc<dyn InboxLog>>,
+    pub(crate) queued_wills: QueuedWills,
     rounds: Rounds<()>,
-    /// The last retained will that this node has passed in each feed, until its commit is confirmed.
-    unconfirmed: Mutex<Positions>,
+    pub(crate) stall_reports: Rounds<()>,
+    report_tasks: TaskTracker,
+    unconfirmed: Mutex<Unconfirmed>,
     /// The end of what this node has skipped in each feed, because it had no route for those wills.
     unread: Mutex<Positions>,
 }
 
 impl PeerFlush {
-    pub(super) fn new(resources: &Resources) -> Self {
-        let (peers, store) = (resources.peer_client.clone(), resources.store.clone());
-        PeerFlush { peers, store, rounds: Rounds::default(), unconfirmed: Mutex::default(), unread: Mutex::default() }
+    pub(super) fn new(resources: &Resources, log: Option<Arc<dyn InboxLog>>) -> Self {
+        PeerFlush {
+            peers: resources.peer_client.clone(),
+            store: resources.store.clone(),
+            log,
+            queued_wills: QueuedWills::default(),
+            rounds: Rounds::default(),
+            stall_reports: Rounds::default(),
+            report_tasks: TaskTracker::new(),
+            unconfirmed: Mutex::default(),
+            unread: Mutex::default(),
+        }
     }
 
     pub(crate) fn record_will(&self, partition: PartitionId, position: FeedPosition) {
-        self.unconfirmed.lock().entry(partition).and_modify(|last| *last = position.max(*last)).or_insert(position);
+        let wills = &mut self.unconfirmed.lock().wills;
+        wills.entry(partition).and_modify(|last| *last = position.max(*last)).or_insert(position);
+    }
+
+    pub(crate) fn record_stall(&self, node: NodeId) {
+        *self.unconfirmed.lock().stalls.entry(node).or_default() += 1;
     }
 
     pub(crate) fn record_unread(&self, partition: PartitionId, through: FeedPosition) {
@@ -47,30 +90,65 @@ impl PeerFlush {
         }
     }
 
-    /// Returns the argument for [`Self::wait`], if this new subscription must wait.
-    pub(super) fn prepare(&self, filter: &str) -> Option<u64> {
-        let must_wait = !filter.starts_with('$') && !self.unconfirmed.lock().is_empty() && self.peers.has_peers();
-        must_wait.then(|| self.rounds.latest())
+    /// Call it before an uncommitted message is routed. `outdated` was the latest report when the message was queued.
+    pub(crate) async fn report_stall(&self, outdated: u64) {
+        let Some(links) = self.peers.links.as_deref() else { return };
+        let report = async {
+            let (peers, request) = (self.peers.clone(), PeerRequest::RetainedStalled(links.local_node_id()));
+            // A slow node must still get the report.
+            let replies = self.report_tasks.spawn(async move { peers.request_all(&request).await });
+            let _ = timeout(STALL_REPORT_TIMEOUT, replies).await;
+        };
+        self.stall_reports.after(outdated, report).await;
     }
 
-    /// A node that does not reply is skipped, because its failure must not withhold the stored messages.
+    /// Returns the argument for [`Self::wait`], if this new subscription must wait.
+    pub(super) fn prepare(&self, filter: &str) -> Option<u64> {
+        let Unconfirmed { wills, stalls } = &*self.unconfirmed.lock();
+        let is_confirmed = wills.is_empty() && stalls.is_empty();
+        (!is_confirmed && !filter.starts_with('$') && self.peers.links.is_some()).then(|| self.rounds.latest())
+    }
+
     pub(super) async fn wait(&self, outdated: u64) {
+        let Some(links) = self.peers.links.as_deref() else { return };
         let request = async {
-            let wills = self.unconfirmed.lock().clone();
-            let nodes = self.peers.links.as_ref().map(|links| links.live_peers()).unwrap_or_default();
-            let calls: Vec<_> = nodes.into_iter().map(|node| self.flush(node, wills.clone())).collect();
-            if !join_all(calls).await.contains(&false) {
-                self.unconfirmed.lock().retain(|partition, last| wills.get(partition) != Some(last));
+            let flushed = self.unconfirmed.lock().clone();
+            if timeout(FLUSH_TIMEOUT, self.flush(links, &flushed)).await.is_err() {
+                tracing::warn!("recent retained messages are still not committed; new subscriptions may miss them");
             }
+            let mut unconfirmed = self.unconfirmed.lock();
+            unconfirmed.wills.retain(|partition, last| flushed.wills.get(partition) != Some(last));
+            unconfirmed.stalls.retain(|node, count| flushed.stalls.get(node) != Some(count));
         };
         self.rounds.after(outdated, request).await;
     }
 
-    /// Returns false if the node may still have one of these wills to commit.
-    async fn flush(&self, node: NodeId, mut wills: Positions) -> bool {
-        wills.retain(|partition, _| self.store.replicas_of(*partition).contains(&node));
-        let Some(links) = self.peers.links.as_deref().filter(|_| !wills.is_empty()) else { return true };
-        let reply = call_peer(links, node, &PeerRequest::FlushRetained(wills), PEER_REQUEST_TIMEOUT).await;
-        !matches!(reply, PeerCallResult::NoReply)
+    /// Each partition's leader must confirm its wills. The other replicas must reply or be fenced, because a previous
+    /// leader may still be committing some. This node's own queues need no flush: a read waits for them.
+    async fn flush(&self, links: &dyn SessionLinks, Unconfirmed { wills, stalls }: &Unconfirmed) {
+        let replicas = |wills: &Positions| Vec::from_iter(wills.keys().flat_map(|one| self.store.replicas_of(*one)));
+        let mut nodes: BTreeSet<NodeId> = replicas(wills).into_iter().chain(stalls.keys().copied()).collect();
+        let mut wills = wills.clone();
+        loop {
+            let request = PeerRequest::FlushRetained(wills.clone());
+            let live = Vec::from_iter(links.live_peers().into_iter().filter(|node| nodes.contains(node)));
+            let calls = Vec::from_iter(live.iter().map(|node| call_peer(links, *node, &request, PEER_REQUEST_TIMEOUT)));
+            let replies = join_all(calls).await;
+            nodes.clear();
+            for (node, reply) in live.into_iter().zip(replies) {
+                match reply {
+                    PeerCallResult::Replied(PeerReply::RetainedFlushed(led)) => wills.retain(|p, _| !led.contains(p)),
+                    PeerCallResult::Refused => {}
+                    PeerCallResult::Replied(_) | PeerCallResult::NoReply => nodes.extend([node]),
+                }
+            }
+            let leaders_confirm = self.log.as_ref().is_some_and(|log| log.supports(formats::RETAINED_WILL_FLUSHES));
+            wills.retain(|partition, _| leaders_confirm && !self.queued_wills.is_complete(*partition));
+            nodes.extend(replicas(&wills));
+            if nodes.is_empty() {
+                return;
+            }
+            sleep(RETRY_DELAY).await;
+        }
     }
 }

@@ -41,7 +41,7 @@ use crate::{
     permissions::target_client,
     publish::Publisher,
     resources::Resources,
-    retained::Retained,
+    retained::{Retained, queued_wills::QueuedWills},
     sessions::claim_updates::ClaimTracker,
     subscriptions::Subscriptions,
     wills::{
@@ -63,10 +63,7 @@ use rollcall_routing::{IgnoreConditions, hash_of_client};
 use rollcall_types::{ClientId, Destination, Incarnation, Message, PartitionId, QoS, formats};
 use std::{
     collections::{BTreeSet, HashSet},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
 };
 use tokio_util::task::TaskTracker;
 
@@ -101,7 +98,6 @@ pub struct Wills {
     publisher: Arc<Publisher>,
     evaluator: Arc<ConditionEvaluator>,
     in_flight: InFlightWills,
-    unretained: AtomicU64,
     awaited_reports: Arc<AwaitedReports>,
     ingested: IngestOffsets,
     remote_takeovers: PendingWills,
@@ -146,7 +142,6 @@ impl Wills {
             new_routes: NewRoutes::new(resources, inboxes, retained, &in_flight, &catch_up),
             in_flight,
             awaited_reports: Arc::default(),
-            unretained: AtomicU64::new(0),
             ingested: IngestOffsets::default(),
             remote_takeovers: PendingWills::default(),
             pending: PendingWills::default(),
@@ -157,10 +152,9 @@ impl Wills {
         })
     }
 
-    /// Returns the number of due wills that this node could not queue for the retained store.
     #[must_use]
-    pub fn unretained_count(&self) -> u64 {
-        self.unretained.load(Ordering::Relaxed)
+    pub fn queued_for_store(&self) -> &QueuedWills {
+        &self.retained.peer_flush.queued_wills
     }
 
     /// Builds the message with which an inbox group delivers a will to its non-shared subscribers.
@@ -263,7 +257,7 @@ impl Wills {
 
     fn retain_due(&self, client_id: &ClientId, message: &Arc<Message>) {
         if message.retain && !self.retained.store_in_background(message, client_id) {
-            self.unretained.fetch_add(1, Ordering::Relaxed);
+            self.queued_for_store().record_rejected();
         }
     }
 

@@ -152,14 +152,21 @@ impl Wills {
         timeout(FLUSH_TIMEOUT, flushed).await.is_ok()
     }
 
-    /// Like [`Self::flush`], for the retained store only.
-    pub(crate) async fn flush_retained(&self, wills: BTreeMap<PartitionId, FeedPosition>) -> bool {
+    /// Like [`Self::flush`], for the retained store only. Returns the partitions whose wills this node has all stored.
+    pub(crate) async fn flush_retained(&self, wills: BTreeMap<PartitionId, FeedPosition>) -> Option<Vec<PartitionId>> {
         let flushed = async {
-            join_all(wills.into_iter().map(|(partition, through)| self.progress.wait_for_local(partition, through)))
-                .await;
+            let mut complete = Vec::new();
+            for (partition, through) in wills {
+                if self.queued_for_store().is_complete(partition) {
+                    self.progress.wait_for_local(partition, through).await;
+                    complete.push(partition);
+                }
+            }
+            complete.retain(|partition| self.queued_for_store().is_complete(*partition));
             self.retained.flush(None).await;
+            complete
         };
-        timeout(FLUSH_TIMEOUT, flushed).await.is_ok()
+        timeout(FLUSH_TIMEOUT, flushed).await.ok()
     }
 
     /// Like [`Self::flush`], for one client.

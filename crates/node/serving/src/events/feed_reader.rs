@@ -71,6 +71,9 @@ impl FeedReader {
             (_, None) => {}
             (Some(_), Some(message)) => self.broker.wills.record_remote_takeover(partition, entry, &message),
             (None, Some(message)) => {
+                if !leader {
+                    self.broker.wills.queued_for_store().record_incomplete(partition);
+                }
                 self.broker.wills.record_due(partition, entry, &message);
                 // Only the partition leader stores a retained will. `retained_wills.rs` covers a leader change.
                 let is_replica = leader || self.groups.readable_replica_of(partition).is_some();

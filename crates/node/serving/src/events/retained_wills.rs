@@ -55,15 +55,17 @@ struct Repair {
 impl Repair {
     /// A leader also misses wills while it has no incarnation or its queue is full, so both start a repair too.
     async fn run(self, lease: Arc<dyn LeaseGate>) {
-        let groups = self.replication.groups();
         let (mut repaired, mut since) = (None, ClusterTime(0));
-        let mut cursor = None;
+        let (mut cursor, queued) = (None, self.broker.wills.queued_for_store());
         loop {
             let checked = cursor;
             cursor = self.inspect(|state| state.feed().last_position()).flatten();
             let time = self.inspect(PartitionState::time);
-            let term = groups.handle(GroupId::partition(self.partition)).and_then(|handle| handle.leading_term());
-            let current = term.zip(lease.serving()).map(|serving| (serving, self.broker.wills.unretained_count()));
+            let term = self.leading_term();
+            let current = term.zip(lease.serving()).map(|serving| (serving, queued.rejected_count()));
+            if current != repaired {
+                queued.record_incomplete(self.partition);
+            }
             if time.is_none() {
                 // A suspended replica stores no wills, and may resume in the same term.
                 repaired = None;
@@ -76,8 +78,16 @@ impl Repair {
                 self.repair(since, is_last_will).await;
                 repaired = current;
             }
+            match repaired.filter(|_| current == repaired) {
+                Some((_, rejected)) if self.leading_term() == term => queued.record_repaired(self.partition, rejected),
+                _ => queued.record_incomplete(self.partition),
+            }
             next_tick(LEADER_CHECK_INTERVAL).await;
         }
+    }
+
+    fn leading_term(&self) -> Option<u64> {
+        self.replication.groups().handle(GroupId::partition(self.partition))?.leading_term()
     }
 
     fn inspect<T>(&self, read: impl FnOnce(&PartitionState) -> T) -> Option<T> {

@@ -187,3 +187,50 @@ fn a_stored_qos_0_value_precedes_its_successor_while_another_device_reconnects()
         c.expect_payloads(&watcher, &["old", "will", "new"])
     });
 }
+
+#[test]
+fn a_subscription_gets_a_value_that_was_routed_before_it_because_its_commit_stalled() {
+    for (qos, disconnects) in [(QoS::AtMostOnce, false), (QoS::AtMostOnce, true), (QoS::AtLeastOnce, true)] {
+        passes(Setup::default(), |c: &mut Cluster| {
+            let device = retain_old_value(c);
+            let watchers = [Connect::clean("clean"), Connect::persistent("persistent")].map(|one| c.connect(4, one));
+            let commit = c.lose(Calls::of(Kind::RetainedPropose).from(5));
+            device.publish_retained("status", "new", qos);
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            if disconnects {
+                device.abort();
+            }
+            c.run(if disconnects { 1000 } else { 5500 });
+            watchers.iter().for_each(|watcher| c.subscribe(watcher, "status", QoS::AtLeastOnce));
+            c.run(2000);
+            c.release(commit);
+            watchers.iter().try_for_each(|watcher| c.expect_payloads(watcher, &["new"]))
+        });
+    }
+}
+
+#[test]
+fn a_subscription_gets_a_will_whose_leader_stalls_or_fails_before_the_commit() {
+    for fails in [false, true] {
+        passes(Setup { partitions: 3, ..Setup::default() }, |c: &mut Cluster| {
+            let leader = c.leader(c.partition_of("plug"));
+            let mut topics = (0..50).map(|n| format!("status/{n}"));
+            let topic = topics.find(|topic| c.leader(c.partition_of(topic)) != leader).unwrap();
+            let device = c.connect(5, Connect::clean("plug").retained_will(&topic, "offline", QoS::AtLeastOnce));
+            let stored = device.publish_retained(&topic, "online", QoS::AtLeastOnce);
+            c.until("the PUBACK", |_| stored.is_acked());
+            let watcher = c.connect(4, Connect::clean("watcher"));
+            let commit = c.lose(Calls::of(Kind::RetainedPropose).from(leader));
+            device.abort();
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            c.run(100);
+            c.subscribe(&watcher, &topic, QoS::AtLeastOnce);
+            if fails {
+                c.kill(leader);
+            }
+            c.run(4000);
+            c.release(commit);
+            c.expect_payloads(&watcher, &["offline"])
+        });
+    }
+}
