@@ -39,6 +39,8 @@ struct Unconfirmed {
     wills: Positions,
     /// The number of stalls that each node has reported.
     stalls: BTreeMap<NodeId, u64>,
+    /// True if the last flush timed out. Until one succeeds, each makes only a short attempt.
+    is_overdue: bool,
 }
 
 pub(crate) struct PeerFlush {
@@ -104,7 +106,7 @@ impl PeerFlush {
 
     /// Returns the argument for [`Self::wait`], if this new subscription must wait.
     pub(super) fn prepare(&self, filter: &str) -> Option<u64> {
-        let Unconfirmed { wills, stalls } = &*self.unconfirmed.lock();
+        let Unconfirmed { wills, stalls, .. } = &*self.unconfirmed.lock();
         let is_confirmed = wills.is_empty() && stalls.is_empty();
         (!is_confirmed && !filter.starts_with('$') && self.peers.links.is_some()).then(|| self.rounds.latest())
     }
@@ -113,19 +115,23 @@ impl PeerFlush {
         let Some(links) = self.peers.links.as_deref() else { return };
         let request = async {
             let flushed = self.unconfirmed.lock().clone();
-            if timeout(FLUSH_TIMEOUT, self.flush(links, &flushed)).await.is_err() {
+            let limit = if flushed.is_overdue { PEER_REQUEST_TIMEOUT } else { FLUSH_TIMEOUT };
+            let is_overdue = timeout(limit, self.flush(links, &flushed)).await.is_err();
+            let mut unconfirmed = self.unconfirmed.lock();
+            unconfirmed.is_overdue = is_overdue;
+            if !is_overdue {
+                unconfirmed.wills.retain(|partition, last| flushed.wills.get(partition) != Some(last));
+                unconfirmed.stalls.retain(|node, count| flushed.stalls.get(node) != Some(count));
+            } else if !flushed.is_overdue {
                 tracing::warn!("recent retained messages are still not committed; new subscriptions may miss them");
             }
-            let mut unconfirmed = self.unconfirmed.lock();
-            unconfirmed.wills.retain(|partition, last| flushed.wills.get(partition) != Some(last));
-            unconfirmed.stalls.retain(|node, count| flushed.stalls.get(node) != Some(count));
         };
         self.rounds.after(outdated, request).await;
     }
 
     /// Each partition's leader must confirm its wills. The other replicas must reply or be fenced, because a previous
     /// leader may still be committing some. This node's own queues need no flush: a read waits for them.
-    async fn flush(&self, links: &dyn SessionLinks, Unconfirmed { wills, stalls }: &Unconfirmed) {
+    async fn flush(&self, links: &dyn SessionLinks, Unconfirmed { wills, stalls, .. }: &Unconfirmed) {
         let replicas = |wills: &Positions| Vec::from_iter(wills.keys().flat_map(|one| self.store.replicas_of(*one)));
         let mut nodes: BTreeSet<NodeId> = replicas(wills).into_iter().chain(stalls.keys().copied()).collect();
         let mut wills = wills.clone();
