@@ -151,13 +151,9 @@ impl PendingRoutes {
     /// With filtered feeds, only a route makes this node read the matching wills, and reconnects wait for it.
     async fn announce(&mut self) -> bool {
         let Some(routes) = self.owner.subscriptions.route_announcer() else { return true };
-        let are_known = |filters: &[String]| filters.iter().all(|filter| routes.is_acknowledged(filter, None));
-        if self.group.is_none() && are_known(&self.filters) {
-            return true;
-        }
         self.filters.iter().for_each(|filter| routes.route_added(filter, false));
         self.announcer = Some(routes.clone());
-        if are_known(&self.filters) {
+        if self.filters.iter().all(|filter| routes.is_acknowledged(filter, None)) {
             return true;
         }
         // Other subscribers must not rely on these routes before a catch-up that follows their acknowledgement.
