@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_broker::Drain;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Registration, RejoinRejection};
-use rollcall_contracts::{InboxRouteProgress as _, mutants::Mutant};
+use rollcall_contracts::{InboxRouteProgress as _, RetainedStore as _, mutants::Mutant};
 use rollcall_controller::{LeaseEnd, LeaseRenewal, LogThrottle, renew_lease};
 use rollcall_raft::boot_time;
 use rollcall_session::CloseReason;
@@ -446,7 +446,13 @@ impl<'a> ServingLoop<'a> {
         self.member.broker.wills.stop_standby(owner.incarnation).await;
         // Wait until the queued inbox operations are committed. Once the incarnation is retired, the inbox groups would
         // reject the clients' last acknowledgements.
-        if !self.member.replication.inboxes().wait_until_idle(INBOX_FLUSH_TIMEOUT).await {
+        let replication = &self.member.replication;
+        let retained = tokio::time::timeout(INBOX_FLUSH_TIMEOUT, replication.retained().flush(None));
+        let (is_idle, retained) = tokio::join!(replication.inboxes().wait_until_idle(INBOX_FLUSH_TIMEOUT), retained);
+        if retained.is_err() {
+            tracing::warn!("a partition did not respond in time; unacknowledged messages may not be retained");
+        }
+        if !is_idle {
             tracing::warn!("an inbox group did not respond in time; its clients may receive duplicate messages");
         }
         self.member.gate.end(owner.incarnation);
