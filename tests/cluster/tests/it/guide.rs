@@ -1,4 +1,4 @@
-//! Runs the commands of a documentation page in one shell, and compares their output with what the page shows.
+//! Runs the commands of documentation pages in one shell, and compares their output with what the pages show.
 
 use crate::common::Process;
 use rollcall_test_cluster::{binary, deadline, tools};
@@ -16,18 +16,25 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const SEPARATOR: &str = "--- end of step ---";
 
 /// One `sh` block of a page.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    pub(crate) commands: String,
-    /// The text of the other blocks between this `sh` block and the next.
-    pub(crate) expected: String,
+    page: String,
+    commands: String,
+    /// The `text` or `json` block directly below. Without one, the commands only have to succeed.
+    expected: Option<String>,
 }
 
 impl Step {
-    /// Panics unless `output` is what the page shows. Empty lines are ignored.
-    pub(crate) fn assert_output(&self, output: &str) {
+    pub(crate) fn new(page: &str, commands: &str, expected: Option<&str>) -> Self {
+        Self { page: page.to_owned(), commands: commands.to_owned(), expected: expected.map(str::to_owned) }
+    }
+
+    /// Returns a report if `output` differs from what the page shows. Empty lines are ignored.
+    pub(crate) fn mismatch(&self, output: &str) -> Option<String> {
+        let expected = self.expected.as_deref()?;
         let lines = |text: &str| text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect::<Vec<_>>();
-        assert_eq!(lines(output), lines(&self.expected), "output of:\n{}", self.commands);
+        (lines(output) != lines(expected))
+            .then(|| format!("{}:\n{}shows:\n{expected}but printed:\n{output}", self.page, self.commands))
     }
 }
 
@@ -36,29 +43,19 @@ pub(crate) fn can_run(programs: &[&str]) -> bool {
     tools::namespaces() && ["unshare", "bash"].iter().chain(programs).all(|name| tools::program(name))
 }
 
-/// Reads the steps of a page, given its path from the workspace root.
-pub(crate) fn steps(page: &str) -> Vec<Step> {
-    let page = fs::read_to_string(binary::workspace_root().join(page)).unwrap();
-    let mut steps = Vec::new();
-    let mut language = None;
-    for line in page.lines() {
-        match (line.strip_prefix("```"), language) {
-            (Some(_), Some(_)) => language = None,
-            (Some(opened), None) => {
-                language = Some(opened);
-                if opened == "sh" {
-                    steps.push(Step { commands: String::new(), expected: String::new() });
-                }
-            }
-            (None, Some(language)) => {
-                let step = steps.last_mut().expect("the first block of the page is an `sh` block");
-                let text = if language == "sh" { &mut step.commands } else { &mut step.expected };
-                text.extend([line, "\n"]);
-            }
-            (None, None) => {}
-        }
-    }
-    steps
+/// Returns the `sh` blocks that follow the line `mark` in a page's text.
+pub(crate) fn steps(page: &str, text: &str, mark: &str) -> Vec<Step> {
+    let step = |rest: &str| {
+        let Some((commands, rest)) = leading_block(rest, "sh") else { panic!("{page}: no `sh` block follows {mark}") };
+        let shown = leading_block(rest, "text").or_else(|| leading_block(rest, "json"));
+        Step::new(page, commands, shown.map(|(output, _)| output))
+    };
+    text.split(&format!("{mark}\n")).skip(1).map(step).collect()
+}
+
+/// If `text` begins with a code block in this language, returns the block's content and the text after it.
+fn leading_block<'a>(text: &'a str, language: &str) -> Option<(&'a str, &'a str)> {
+    text.trim_start().strip_prefix("```")?.strip_prefix(language)?.strip_prefix('\n')?.split_once("```")
 }
 
 /// Runs the steps in a temporary directory and returns the standard output of each. Panics if a command fails.
@@ -87,13 +84,19 @@ pub(crate) fn run(steps: &[Step], extra_path: Option<&Path>) -> Vec<String> {
         .arg(&script)
         .current_dir(folder.path())
         .env("PATH", env::join_paths(search_path).unwrap())
+        // Commands must neither read nor change the saved contexts of the user who runs the test.
+        .env("XDG_CONFIG_HOME", folder.path())
         .stdin(Stdio::null())
         .stdout(File::create(&output).unwrap())
         .stderr(File::create(&errors).unwrap())
         .spawn()
         .unwrap();
     let mut shell = Process(shell);
-    let transcript = || fs::read_to_string(&output).unwrap() + &fs::read_to_string(&errors).unwrap();
+    let transcript = || {
+        let printed = fs::read_to_string(&output).unwrap();
+        let current = steps.get(printed.matches(SEPARATOR).count());
+        format!("{printed}{}\nstopped at {current:?}", fs::read_to_string(&errors).unwrap())
+    };
     let status = deadline::until("the shell exits", TIMEOUT, || match shell.0.try_wait() {
         Ok(Some(status)) => Ok(status),
         other => Err(format!("{other:?}: {}", transcript())),

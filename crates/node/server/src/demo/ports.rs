@@ -11,15 +11,17 @@ pub(super) struct NodePorts {
     pub(super) mesh: u16,
 }
 
-/// The preferred ports of the first node. Each further node adds its index to them.
-const PREFERRED_PORTS: NodePorts = NodePorts { mqtt: 1881, http: 8080, admin: 8190, mesh: 7401 };
+/// The first node prefers the default ports, so that commands reach it without an address.
+const PREFERRED_PORTS: NodePorts = NodePorts { mqtt: 1883, http: 8080, admin: 8081, mesh: 7400 };
+/// Each further node adds this to the ports, as in `docs/start.md`.
+const PORT_STEP: usize = 10_000;
 
 /// Returns distinct, currently free ports for the given number of nodes.
 pub(super) fn choose(nodes: usize) -> Result<Vec<NodePorts>, Failure> {
     // Keep every listener bound until all ports are chosen, so that no port is chosen twice.
     let mut held = Vec::new();
-    let mut pick = |wanted: u16, offset: usize| -> Result<u16, Failure> {
-        let wanted = u16::try_from(offset).ok().and_then(|offset| wanted.checked_add(offset)).unwrap_or(0);
+    let mut pick = |wanted: u16, node: usize| -> Result<u16, Failure> {
+        let wanted = u16::try_from(node * PORT_STEP).ok().and_then(|offset| wanted.checked_add(offset)).unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted))
             .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
             .map_err(|error| Failure::io("no free port on 127.0.0.1", &error))?;
