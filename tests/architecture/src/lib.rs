@@ -11,6 +11,7 @@ pub mod bans;
 pub mod clocks;
 pub mod examples;
 pub mod layers;
+pub mod manual;
 pub mod metric_names;
 pub mod modules;
 pub mod pages;

@@ -11,26 +11,37 @@ const FOLDERS: &[&str] = &["crates/", "tests/", "docs/", "proto/", "helm/", "dep
 /// (from the page's folder, here made to start at the root).
 #[must_use]
 pub fn names_in(page: &str, text: &str) -> Vec<String> {
-    let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut names = Vec::new();
-    let mut in_block = false;
-    for line in text.lines() {
-        if line.trim_start().starts_with("```") {
-            in_block = !in_block;
-            continue;
-        }
-        if in_block {
-            continue;
-        }
+    for line in prose(text) {
         names.extend(line.split('`').skip(1).step_by(2).filter(|word| is_name(word)).map(str::to_owned));
-        for link in line.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(link, _)| link) {
-            let target = link.split('#').next().unwrap_or("");
-            if !target.is_empty() && !target.contains("://") {
-                names.push(joined(folder, target));
-            }
-        }
+        names.extend(links(page, line).into_iter().map(|(file, _)| file));
     }
     names
+}
+
+/// Returns the lines outside code blocks.
+pub(crate) fn prose(text: &str) -> impl Iterator<Item = &str> {
+    let mut in_block = false;
+    text.lines().filter(move |line| {
+        let is_fence = line.trim_start().starts_with("```");
+        in_block ^= is_fence;
+        !is_fence && !in_block
+    })
+}
+
+/// Returns the page's relative links: the target's path from the root, and the anchor, which may be empty.
+pub(crate) fn links(page: &str, text: &str) -> Vec<(String, String)> {
+    let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
+    prose(text)
+        .flat_map(|line| line.split("](").skip(1))
+        .filter_map(|rest| rest.split_once(')'))
+        .filter(|(link, _)| !link.contains("://"))
+        .map(|(link, _)| {
+            let (target, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let file = if target.is_empty() { page.to_owned() } else { joined(folder, target) };
+            (file, anchor.to_owned())
+        })
+        .collect()
 }
 
 fn is_name(word: &str) -> bool {

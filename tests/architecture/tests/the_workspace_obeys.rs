@@ -6,7 +6,7 @@
 use rollcall_test_architecture::layers::LayerTable;
 use rollcall_test_architecture::sources::SourceFile;
 use rollcall_test_architecture::workspace::{self, from_root, root};
-use rollcall_test_architecture::{Breaches, bans, clocks, examples, metric_names, modules, pages, sources};
+use rollcall_test_architecture::{Breaches, bans, clocks, examples, manual, metric_names, modules, pages, sources};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -183,17 +183,42 @@ fn pages_name_only_files_that_exist() {
 }
 
 #[test]
-fn pages_show_every_example_as_it_is_run() {
-    let pages = workspace::files_under(&root().join("docs"), &["md"]).unwrap();
-    let pages: Vec<SourceFile> = pages.iter().map(|path| load(path)).collect();
-    let shown: Vec<String> = pages.iter().flat_map(|page| examples::blocks(&page.text)).map(|(name, _)| name).collect();
+fn the_manual_stays_within_its_word_limit() {
+    assert_none(manual::excess_words(&sources_under(&["docs"], &["md"])));
+}
+
+#[test]
+fn every_page_is_in_the_table_of_contents() {
+    assert_none(manual::unlisted_pages(&sources_under(&["docs"], &["md"])));
+}
+
+#[test]
+fn every_anchor_in_a_link_matches_a_heading() {
+    let pages = project_files().into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "md"));
+    assert_none(manual::broken_anchors(&pages.map(|path| load(&path)).collect::<Vec<_>>()));
+}
+
+#[test]
+fn messages_alarms_and_the_chart_refer_to_existing_pages() {
+    let pages = sources_under(&["docs"], &["md"]);
+    let endings = ["rs", "js", "html", "json", "toml", "yaml", "yml", "tpl", "txt"];
+    let files = sources_under(&["crates", "helm", "deploy"], &endings);
+    assert_none(files.iter().flat_map(|file| manual::broken_references(file, &pages)).collect());
+}
+
+#[test]
+fn pages_link_every_example_or_show_it_as_it_is_run() {
+    let pages = sources_under(&["docs"], &["md"]);
+    let mut shown: Vec<String> =
+        pages.iter().flat_map(|page| examples::blocks(&page.text)).map(|(name, _)| name).collect();
+    shown.extend(pages.iter().flat_map(|page| pages::names_in(&page.path, &page.text)));
     let files = workspace::files_under(&root().join("docs/examples"), &["py", "sh", "go"]).unwrap();
     assert!(files.len() >= 3, "the examples were not found");
     let mut breaches: Breaches = files
         .iter()
         .map(|path| from_root(path))
         .filter(|name| !shown.contains(name))
-        .map(|name| format!("{name} is an example that no page shows"))
+        .map(|name| format!("{name} is an example that no page shows or links"))
         .collect();
     let read = |name: &str| std::fs::read_to_string(root().join(name)).ok();
     breaches.extend(pages.iter().flat_map(|page| examples::breaches(&page.path, &page.text, read)));
