@@ -41,6 +41,7 @@ jobs:
             ~/.m2/repository
             /usr/local/cargo/registry
             /usr/local/cargo/bin/cargo-deny
+            /usr/local/cargo/bin/mdbook
           key: ${{ matrix.stage }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/run', '.github/workflows/ci.yml') }}
       - run: .ci/run ${{ matrix.stage }}
       # Not in .ci/run, whose result must depend on the commit alone.

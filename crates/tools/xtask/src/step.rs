@@ -24,7 +24,7 @@ pub(crate) struct Step {
     pub(crate) environment: Vec<(&'static str, String)>,
     /// Advice that is printed if the step fails.
     pub(crate) failure_hint: &'static str,
-    /// A cargo subcommand that must be installed, such as `cargo-deny`.
+    /// A program that must be installed, such as `cargo-deny`.
     pub(crate) required_tool: Option<&'static str>,
     /// If true, a missing required tool skips the step with a notice instead of failing it.
     pub(crate) skippable: bool,
@@ -237,8 +237,11 @@ fn runner_config(silent_at_most: Duration, timings: bool) -> OsString {
 
 /// Returns true if the cargo subcommand `tool`, such as `cargo-deny`, responds to `--version`.
 fn is_installed(tool: &str) -> bool {
-    let verb = tool.strip_prefix("cargo-").unwrap_or(tool);
-    Command::new(cargo_path()).args([verb, "--version"]).output().is_ok_and(|output| output.status.success())
+    let output = match tool.strip_prefix("cargo-") {
+        Some(subcommand) => Command::new(cargo_path()).args([subcommand, "--version"]).output(),
+        None => Command::new(tool).arg("--version").output(),
+    };
+    output.is_ok_and(|output| output.status.success())
 }
 
 /// Returns the path of a workspace binary in the same directory as the running executable.

@@ -22,6 +22,11 @@ pub(crate) fn verify() -> Vec<Step> {
             program: Some(Program::Script("tests/lint/run")),
             ..step("scripts", &[], "fix the errors from ruff, shellcheck, eslint or tsc")
         },
+        Step {
+            program: Some(Program::Script("crates/tools/xtask/site/build")),
+            required_tool: Some("mdbook"),
+            ..step("site", &[], "fix the pages that mdBook reports")
+        },
         deployment_step(
             "chart",
             &["checks"],
