@@ -37,8 +37,21 @@ impl Route {
         let is_owner = self.has(Flag::SelfService)
             && account.origin == AccountOrigin::StoredUser
             && account.username == parameters[0];
-        if account.role >= self.role || is_owner { Ok(()) } else { Err(Problem::ROLE_TOO_LOW) }
+        if account.role >= self.role || is_owner { Ok(()) } else { Err(role_too_low(account.role, self.role)) }
     }
+}
+
+/// Names both roles. `rollcall apply` recognizes this error by its first words.
+fn role_too_low(actual: Role, required: Role) -> Problem {
+    Problem::ROLE_TOO_LOW.with_detail(match (actual, required) {
+        (Role::Client, Role::Viewer) => "the caller's role is too low: it is client, and this needs viewer",
+        (Role::Client, Role::Operator) => "the caller's role is too low: it is client, and this needs operator",
+        (Role::Client, Role::Admin) => "the caller's role is too low: it is client, and this needs admin",
+        (Role::Viewer, Role::Operator) => "the caller's role is too low: it is viewer, and this needs operator",
+        (Role::Viewer, Role::Admin) => "the caller's role is too low: it is viewer, and this needs admin",
+        (Role::Operator, Role::Admin) => "the caller's role is too low: it is operator, and this needs admin",
+        _ => return Problem::ROLE_TOO_LOW,
+    })
 }
 
 /// An exception to how requests are routed and checked.
