@@ -3,7 +3,7 @@
 use super::arguments::TargetArguments;
 use crate::management::findings;
 use rollcall_api_model::ChangeFinding;
-use rollcall_import::{Finding, Location, Report};
+use rollcall_import::{Finding, Location, Report, Severity};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
@@ -72,7 +72,11 @@ impl Summary {
         if let Some(configuration) = &self.configuration {
             output::line(configuration)?;
         }
-        for finding in self.report.findings() {
+        let reported = self.report.findings();
+        if reported.iter().any(|finding| finding.severity == Severity::Differs) {
+            output::print_stderr("in this report, `differs` marks an item that is imported but behaves differently");
+        }
+        for finding in reported {
             output::line(printable(&finding.to_string()))?;
         }
         findings::print(&self.change_findings);
