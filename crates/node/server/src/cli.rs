@@ -5,7 +5,7 @@ use clap_complete::Shell;
 use rollcall_bench::BenchArguments;
 use rollcall_commands::context::ContextCommand;
 use rollcall_commands::management::arguments::{
-    BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, LeaveArguments, ListArguments,
+    BackupArguments, ClientsCommand, DrainArguments, JoinArguments, KickArguments, LeaveArguments, ListArguments,
     LogLevelArguments, NodesArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand,
     UsersCommand,
 };
@@ -28,6 +28,7 @@ use rollcall_commands::management::{
     sso::{SignInArguments, SignOutArguments, SsoCommand},
     subscriptions::{PrefixArguments, SubscriptionsCommand},
     tokens::TokensCommand,
+    topic_metrics::TopicMetricsCommand,
     trace::TraceArguments,
 };
 use rollcall_commands::mqtt::arguments::{PubArguments, SubArguments};
@@ -41,7 +42,9 @@ use std::path::PathBuf;
     version,
     long_version = env!("ROLLCALL_LONG_VERSION"),
     max_term_width = 100,
-    after_help = "Exit codes: 0 success, 1 failure, 2 usage error."
+    after_help = "Most nouns take `list`, `show`, `set` and `remove`, as in `rollcall sinks list`. The default is `list`.\n\
+                  Durations have a unit: 500ms, 30s, 10m, 6h or 2d.\n\
+                  Exit codes: 0 success, 1 failure, 2 usage error."
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -90,7 +93,8 @@ pub(crate) enum Command {
     /// not answered, 5 unknown. An invalid or unauthorized request exits with 1.
     Call(CallArguments),
     /// List clients with their state, node and user, or diagnose one client.
-    Clients(ClientsArguments),
+    #[command(subcommand)]
+    Clients(ClientsCommand),
     /// Print the packets of a client or topic from all nodes, for a limited time.
     ///
     /// Prints one line per packet: time, node, client, address, direction, type, summary and the start of the payload.
@@ -98,13 +102,14 @@ pub(crate) enum Command {
     Trace(TraceArguments),
     /// List the topic filters that have subscribers.
     Topics(PrefixArguments),
-    /// List, add and remove subscriptions, and list shared groups.
+    /// Manage subscriptions, and list shared groups.
     #[command(subcommand)]
     Subscriptions(SubscriptionsCommand),
-    /// Show the message counters of the topic metrics.
+    /// Count the messages of chosen topic filters.
     ///
-    /// Add one with `rollcall resources put topic-metrics NAME FILE`, where the file holds `{"filter": "sensors/#"}`.
-    TopicMetrics(ListArguments),
+    /// Add one with `rollcall topic-metrics set NAME FILE`, where the file holds `{"filter": "sensors/#"}`.
+    #[command(subcommand)]
+    TopicMetrics(TopicMetricsCommand),
     /// List, show and remove retained messages.
     #[command(subcommand)]
     Retained(RetainedCommand),
@@ -112,15 +117,18 @@ pub(crate) enum Command {
     ///
     /// An MQTT 5 client receives DISCONNECT 0x98. It can reconnect; use a block rule to prevent that.
     Kick(KickArguments),
-    /// List, show and delete persistent sessions.
+    /// List, show and remove persistent sessions.
     #[command(subcommand)]
     Sessions(SessionsCommand),
     /// List recently rejected connections and requests, and the reasons.
     ///
     /// Shows what any node rejected: wrong passwords, expired tokens, untrusted certificates, malformed or oversized
     /// packets, and denied publishes, subscriptions and wills. Repeated rejections of one device share a line.
-    Refusals(RefusalsArguments),
-    /// Sign in with single sign-on. Later commands use the sign-in unless they are given credentials.
+    #[command(alias = "refusals")]
+    Rejections(RefusalsArguments),
+    /// Sign in with single sign-on.
+    ///
+    /// Later commands use the sign-in unless they are given credentials.
     Login(SignInArguments),
     /// End the sign-in of `rollcall login`.
     Logout(SignOutArguments),
@@ -152,7 +160,7 @@ pub(crate) enum Command {
     ///
     /// Affects only the addressed node, until it exits. The level at startup is telemetry.log_level.
     LogLevel(LogLevelArguments),
-    /// List, add, change and remove users.
+    /// Manage users.
     #[command(subcommand)]
     Users(UsersCommand),
     /// Manage device identities: one pair of keys per device.
@@ -173,30 +181,30 @@ pub(crate) enum Command {
     ///
     /// Everything is validated before the first change, and an error names its file and line. Requires the role admin.
     Apply(Box<ApplyArguments>),
-    /// List, change, remove and test access policies.
+    /// Manage and test access policies.
     #[command(subcommand)]
     Policies(PoliciesCommand),
-    /// List, add and remove block rules.
+    /// Block client ids, users or addresses.
     #[command(subcommand)]
     BlockRules(BlockRulesCommand),
-    /// Import, list and remove certificate revocation lists (CRLs).
+    /// Manage certificate revocation lists (CRLs).
     #[command(subcommand)]
     RevocationLists(RevocationListsCommand),
-    /// List, create and revoke API tokens.
+    /// Manage API tokens.
     #[command(subcommand)]
     Tokens(TokensCommand),
     /// List the audit log: who changed what.
     Audit(AuditArguments),
-    /// List, show, create and delete resources, such as rules, sinks and sources.
+    /// Manage resources of any kind as JSON, such as user limits and SSO providers.
     #[command(subcommand)]
     Resources(ResourcesCommand),
-    /// Show the counters of rules, and test a statement.
+    /// Manage and test the SQL rules that select messages for sinks.
     #[command(subcommand)]
     Rules(RulesCommand),
-    /// Show the state of sinks, test them, and handle their blocking records and dead letters.
+    /// Manage sinks, which send messages to other systems.
     #[command(subcommand)]
     Sinks(SinksCommand),
-    /// Show the state of sources, test them, and handle their dead letters.
+    /// Manage sources, which bring in messages from other systems.
     #[command(subcommand)]
     Sources(SourcesCommand),
     /// Search recorded messages and connections.
@@ -273,7 +281,7 @@ pub(crate) struct InspectArguments {
     #[arg(value_name = "DATA_DIR")]
     pub(crate) data_dir: PathBuf,
     /// Only transitions of this client.
-    #[arg(long, value_name = "ID")]
+    #[arg(long = "client-id", alias = "client", value_name = "ID")]
     pub(crate) client: Option<String>,
 }
 

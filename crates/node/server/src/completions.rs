@@ -12,7 +12,7 @@ pub(crate) fn print(shell: Shell) -> Result<(), Failure> {
     output::print(String::from_utf8_lossy(&script))
 }
 
-/// Writes `rollcall.1` and one page for each subcommand, such as `rollcall-users-add.1`.
+/// Writes `rollcall.1` and one page for each subcommand, such as `rollcall-users-set.1`.
 pub(crate) fn write_man_pages(directory: &Path) -> Result<(), Failure> {
     fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(Cli::command(), directory))

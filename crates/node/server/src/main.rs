@@ -9,6 +9,7 @@ mod completions;
 mod configuration;
 mod demo;
 mod empty_variables;
+mod grammar;
 mod inspect;
 mod log_directives;
 mod serve;
@@ -28,8 +29,10 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    let command = grammar::help::grouped(empty_variables::ignore(Cli::command()));
+    let words = grammar::normalize(&command, std::env::args_os().collect());
     // On a usage error, this exits with code 2.
-    let matches = empty_variables::ignore(Cli::command()).get_matches();
+    let matches = command.get_matches_from(words);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
@@ -51,14 +54,14 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Fleets(arguments) => management::fleets::run(&arguments),
         Command::Alerts(arguments) => management::fleets::alerts::run(&arguments),
         Command::Nodes(arguments) => management::nodes(&arguments),
-        Command::Clients(arguments) => management::clients::run(&arguments),
+        Command::Clients(command) => management::clients::run(&command),
         Command::Pub(arguments) => mqtt::publish::run(&arguments),
         Command::Call(arguments) => call::run(&arguments),
         Command::Sub(arguments) => mqtt::subscribe::run(&arguments),
         Command::Trace(arguments) => management::trace::run(&arguments),
         Command::Topics(arguments) => management::subscriptions::topics(&arguments),
         Command::Subscriptions(command) => management::subscriptions::run(&command),
-        Command::TopicMetrics(arguments) => management::topic_metrics::run(&arguments),
+        Command::TopicMetrics(command) => management::topic_metrics::run(&command),
         Command::Retained(command) => management::retained::run(&command),
         Command::BlockRules(command) => management::block_rules::run(&command),
         Command::RevocationLists(command) => management::revocation_lists::run(&command),
@@ -77,7 +80,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Logout(arguments) => management::sso::logout(&arguments),
         Command::Sso(command) => management::sso::run(&command),
         Command::Logins(command) => management::logins::run(&command),
-        Command::Refusals(arguments) => management::refusals::list(&arguments),
+        Command::Rejections(arguments) => management::refusals::list(&arguments),
         Command::LogLevel(arguments) => management::log_level::log_level(&arguments),
         Command::Users(command) => management::users::run(&command),
         Command::Alarms(arguments) => management::alarms::list(&arguments),

@@ -2,7 +2,7 @@
 
 use crate::{fleet::FleetArguments, target::TlsArguments};
 use clap::{Args, Subcommand, ValueEnum};
-use rollcall_terminal::account::AccountArguments;
+use rollcall_terminal::{account::AccountArguments, duration};
 use serde::Serialize;
 use std::{num::NonZeroU32, path::PathBuf};
 
@@ -112,11 +112,13 @@ pub(crate) struct BenchStatusArguments {
     /// Number of connections, each with one query in flight.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     pub(crate) connections: u32,
-    /// How long to measure, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    /// How long to measure.
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=86_400))]
     pub(crate) duration_s: u32,
-    /// Warm-up time before the measurement, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=600_000))]
+    /// Warm-up time before the measurement.
+    #[arg(long = "warm-up", value_name = "DURATION", default_value = "1s")]
+    #[arg(value_parser = duration::millis::<u32>(0..=600_000))]
     pub(crate) warm_up_ms: u32,
     /// Queries per second over all connections. Latency then counts from each query's scheduled time, so a stall shows
     /// in every delayed query. By default a connection sends its next query as soon as it has a response.
@@ -143,8 +145,9 @@ pub(crate) struct BenchStatusArguments {
     /// Request body: `{id}` is the JSON-escaped id without quotes, `{id_base64}` its Base64 encoding.
     #[arg(long, value_name = "BODY")]
     pub(crate) body_template: Option<String>,
-    /// Timeout for one query, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    /// Timeout for one query.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "5s")]
+    #[arg(value_parser = duration::millis::<u64>(1..=600_000))]
     pub(crate) timeout_ms: u64,
     #[command(flatten)]
     pub(crate) tls: TlsArguments,
@@ -169,8 +172,9 @@ pub(crate) struct BenchConnectArguments {
     /// Connects per second; latency then counts from each connect's scheduled time.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<NonZeroU32>,
-    /// How long to hold the connections after the last CONNACK, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=86_400))]
+    /// How long to hold the connections after the last CONNACK.
+    #[arg(long = "hold", value_name = "DURATION", default_value = "0s")]
+    #[arg(value_parser = duration::seconds::<u32>(0..=86_400))]
     pub(crate) hold_s: u32,
     /// Subscribe to this filter after CONNACK; `{id}` is the client id. A client counts as connected after its SUBACK.
     #[arg(long, value_name = "FILTER")]
@@ -227,11 +231,13 @@ pub(crate) struct BenchPublishArguments {
     /// Messages per second over all publishers; latency then counts from each message's scheduled time.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<NonZeroU32>,
-    /// How long to measure, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    /// How long to measure.
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=86_400))]
     pub(crate) duration_s: u32,
-    /// Warm-up time before the measurement, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=600_000))]
+    /// Warm-up time before the measurement.
+    #[arg(long = "warm-up", value_name = "DURATION", default_value = "1s")]
+    #[arg(value_parser = duration::millis::<u32>(0..=600_000))]
     pub(crate) warm_up_ms: u32,
     /// Prefix of every topic and client id; a number follows.
     #[arg(long, value_name = "TEXT", default_value = "bench")]
@@ -262,14 +268,16 @@ pub(crate) struct BenchStormArguments {
     /// Maximum connects in flight.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) inflight: u32,
-    /// Maximum retry delay, in milliseconds. Each delay is random, between 20 % and 100 % of this.
-    #[arg(long, value_name = "MS", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=600_000))]
+    /// Maximum retry delay. Each delay is random, between 20 % and 100 % of this.
+    #[arg(long = "pause", value_name = "DURATION", default_value = "500ms")]
+    #[arg(value_parser = duration::millis::<u32>(1..=600_000))]
     pub(crate) pause_ms: u32,
-    /// Timeout in seconds, both for the initial connects and for the recovery after the drop.
-    #[arg(long, value_name = "S", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=3_600))]
+    /// Timeout, both for the initial connects and for the recovery after the drop.
+    #[arg(long = "within", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=3_600))]
     pub(crate) within_s: u32,
     /// Do not reconnect; measure the time until `--status-url` reports every dropped client offline.
-    #[arg(long, requires = "status_url")]
+    #[arg(long = "stay-offline", alias = "stay-away", requires = "status_url")]
     pub(crate) stay_away: bool,
     /// URLs for status queries during the storm, distributed over the connections. The clients are queried in turn,
     /// with their own user.
@@ -315,8 +323,9 @@ pub(crate) struct BenchSessionsArguments {
     /// Bytes of each payload, at least 2.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(2..=65_536))]
     pub(crate) payload_bytes: u32,
-    /// Timeout for one session's step, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    /// Timeout for one session's step.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = duration::millis::<u64>(1..=600_000))]
     pub(crate) timeout_ms: u64,
     /// MQTT user name.
     #[arg(long, value_name = "NAME")]
@@ -353,8 +362,9 @@ pub(crate) struct BenchSuiteArguments {
     /// Number of rounds; each starts every system again.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
-    /// How long to measure each rate, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=600))]
+    /// How long to measure each rate.
+    #[arg(long = "duration", value_name = "DURATION", default_value = "2s")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=600))]
     pub(crate) duration_s: u32,
     /// An existing directory for the servers' temporary files, on the disk to measure. Default: the system's temporary
     /// directory.
@@ -371,8 +381,9 @@ pub(crate) struct DeviceArguments {
     /// Use persistent sessions. They remain until they expire: with MQTT 5, after two minutes.
     #[arg(long)]
     pub(crate) persistent: bool,
-    /// Keep-alive in seconds; clients send pings to stay connected. 0 disables it.
-    #[arg(long, value_name = "S", default_value_t = 60)]
+    /// Keep-alive; clients send pings to stay connected. 0 disables it.
+    #[arg(long = "keep-alive", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = duration::seconds::<u16>(0..=u64::from(u16::MAX)))]
     pub(crate) keep_alive: u16,
     /// MQTT user name.
     #[arg(long, value_name = "NAME")]
@@ -386,8 +397,9 @@ pub(crate) struct DeviceArguments {
     /// Log in with device tokens instead of a password. All identities must have this Base64 key.
     #[arg(long, value_name = "KEY")]
     pub(crate) device_key: Option<String>,
-    /// Timeout for the TCP connection and the CONNACK together, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    /// Timeout for the TCP connection and the CONNACK together.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = duration::millis::<u64>(1..=600_000))]
     pub(crate) timeout_ms: u64,
 }
 

@@ -11,9 +11,9 @@ use crate::{
     web_client,
 };
 use clap::Args;
-use rollcall_api_model::{CALL_TIMEOUT_MS_DEFAULT, CALL_TIMEOUT_MS_MAX, CallResult, CallState, ProblemSummary};
+use rollcall_api_model::{CALL_TIMEOUT_MS_MAX, CallResult, CallState, ProblemSummary};
 use rollcall_client::http::encode_segment;
-use rollcall_terminal::{failure::Failure, output};
+use rollcall_terminal::{duration, failure::Failure, output};
 use std::{ffi::OsString, io::ErrorKind, path::PathBuf, time::Duration};
 
 const EXIT_NOT_SENT: u8 = 3;
@@ -50,9 +50,9 @@ pub struct CallArguments {
     /// Wait for the device to connect and subscribe.
     #[arg(long)]
     wait: bool,
-    /// The deadline of the whole call, in milliseconds. Nothing is sent after it.
-    #[arg(long, value_name = "MS", default_value_t = CALL_TIMEOUT_MS_DEFAULT)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=CALL_TIMEOUT_MS_MAX))]
+    /// The deadline of the whole call. Nothing is sent after it.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = duration::millis::<u64>(1..=CALL_TIMEOUT_MS_MAX))]
     timeout_ms: u64,
     /// MQTT 5 content type.
     #[arg(long, value_name = "TYPE")]

@@ -22,7 +22,9 @@ impl Command {
     fn parse(words: &[String], help: &str) -> Self {
         let mut lines = help.trim_end().lines().map(str::trim_end).peekable();
         let head = lines.by_ref().take_while(|line| *line != "Options:");
-        let head = head.filter(|line| !line.starts_with("  help ")).map(str::to_owned).collect();
+        // Each subcommand has its own section, so the list of them is omitted.
+        let mut head: Vec<String> = head.map(str::to_owned).collect();
+        head.truncate(head.iter().position(|line| line == "Commands:").unwrap_or(head.len()));
         let mut options: Vec<String> = Vec::new();
         while let Some(line) = lines.next_if(|line| line.is_empty() || line.starts_with(' ')) {
             if line.starts_with("  -") || line.starts_with("      --") {
@@ -69,18 +71,20 @@ fn render(commands: &[Command]) -> String {
     }
     let mut text = format!("\n## Common options\n\n```text\n{}\n```\n", option_lines(&common));
     for command in commands {
-        let has_common = common.iter().all(|option| command.options.contains(option));
-        let own: Vec<&String> =
-            command.options.iter().filter(|option| !has_common || !common.contains(option)).collect();
+        let (shared, own): (Vec<&String>, Vec<&String>) =
+            command.options.iter().partition(|option| common.contains(option));
         let mut parts = vec![command.head.join("\n").trim_end().to_owned()];
         if !own.is_empty() {
             parts.push(format!("Options:\n{}", option_lines(&own)));
         }
+        if shared.len() == common.len() {
+            parts.last_mut().unwrap().push_str("\nCommon options: all");
+        } else if !shared.is_empty() {
+            let flags: Vec<&str> = shared.iter().filter_map(|option| option.split(' ').next()).collect();
+            parts.last_mut().unwrap().push_str(&format!("\nCommon options: {}", flags.join(", ")));
+        }
         parts.push(command.tail.join("\n"));
         text.push_str(&format!("\n## `{}`\n\n```text\n{}\n```\n", command.title, parts.join("\n\n").trim_end()));
-        if has_common {
-            text.push_str("\nTakes the [common options](#common-options).\n");
-        }
     }
     text.push('\n');
     text
@@ -92,9 +96,9 @@ fn an_option_is_listed_once_whether_the_help_is_short_or_long() {
     let long = "B\n\nOptions:\n      --url <URL>\n          Address\n\n          [env: U=]\n\nExamples:\n  b\n";
     let text = render(&[short, long, "C\n"].map(|help| Command::parse(&[], help)));
     assert_eq!(text.matches("--url <URL>  Address [env: U=]").count(), 1, "{text}");
-    assert_eq!(text.matches("(#common-options)").count(), 2, "{text}");
-    assert!(text.contains("A\n\nOptions:\n  -n  Count\n```"), "{text}");
-    assert!(text.contains("B\n\nExamples:\n  b\n```"), "{text}");
+    assert_eq!(text.matches("Common options: all").count(), 2, "{text}");
+    assert!(text.contains("A\n\nOptions:\n  -n  Count\nCommon options: all\n```"), "{text}");
+    assert!(text.contains("B\nCommon options: all\n\nExamples:\n  b\n```"), "{text}");
 }
 
 #[test]

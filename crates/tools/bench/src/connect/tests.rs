@@ -68,7 +68,7 @@ async fn every_id_connects_once_and_failures_are_counted_by_their_code() {
 #[tokio::test]
 async fn connections_that_the_broker_ends_while_they_are_held_are_lost() {
     let server = broker(|id| if id == "VIN0000002" { 200 } else { 0 }).await;
-    let report = measure(&arguments(&server, "--count 5 --hold-s 1 --keep-alive 1")).await.unwrap();
+    let report = measure(&arguments(&server, "--count 5 --hold 1s --keep-alive 1s")).await.unwrap();
     assert_eq!((report.connected, report.lost_while_held), (5, 1));
 }
 

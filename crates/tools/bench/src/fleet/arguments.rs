@@ -3,7 +3,7 @@
 use super::plan::RunId;
 use crate::target::TlsArguments;
 use clap::{Args, value_parser};
-use rollcall_terminal::account::AccountArguments;
+use rollcall_terminal::{account::AccountArguments, duration};
 use std::net::IpAddr;
 
 #[derive(Args, Debug)]
@@ -27,20 +27,23 @@ pub(crate) struct FleetArguments {
     /// Number of devices.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub(super) devices: u32,
-    /// How long to run after all devices have connected, in seconds. Ctrl-C skips to the verdict.
-    #[arg(long, value_name = "S", default_value_t = 60, value_parser = value_parser!(u32).range(1..=604_800))]
+    /// How long to run after all devices have connected. Ctrl-C skips to the verdict.
+    #[arg(long = "duration", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=604_800))]
     pub(super) duration_s: u32,
     /// Devices that start per second. Reconnects are not paced.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = value_parser!(u32).range(1..))]
     pub(super) connect_rate: u32,
-    /// Average time between the messages of one device, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = value_parser!(u32).range(10..=86_400_000))]
+    /// Average time between the messages of one device.
+    #[arg(long = "interval", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = duration::millis::<u32>(10..=86_400_000))]
     pub(super) interval_ms: u32,
     /// Bytes of each payload, at least 8.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = value_parser!(u32).range(8..=262_144))]
     pub(super) payload_bytes: u32,
-    /// Each device disconnects and reconnects after this many seconds on average, half of the time without DISCONNECT.
-    #[arg(long, value_name = "S", value_parser = value_parser!(u32).range(1..=604_800))]
+    /// Each device disconnects and reconnects after this time on average, half of the time without DISCONNECT.
+    #[arg(long = "churn", value_name = "DURATION")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=604_800))]
     pub(super) churn_s: Option<u32>,
     /// Percentage of devices that must be reported offline in the verdict. They do not reconnect after losing their
     /// connection, or else drop it at the end.
@@ -52,14 +55,17 @@ pub(crate) struct FleetArguments {
     /// MQTT protocol level of the devices; 4 is 3.1.1, which the backend always uses.
     #[arg(long, value_name = "VERSION", default_value_t = 4, value_parser = value_parser!(u8).range(4..=5))]
     pub(super) mqtt_version: u8,
-    /// Keep-alive of the devices, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 60, value_parser = value_parser!(u16).range(1..))]
+    /// Keep-alive of the devices.
+    #[arg(long = "keep-alive", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = duration::seconds::<u16>(1..=u64::from(u16::MAX)))]
     pub(super) keep_alive: u16,
-    /// How long a client waits for a response before it reconnects, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 10, value_parser = value_parser!(u32).range(1..=600))]
+    /// How long a client waits for a response before it reconnects.
+    #[arg(long = "response-timeout", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=600))]
     pub(super) response_timeout_s: u32,
-    /// Timeout in seconds, both for connecting after the last device has started and for the final check.
-    #[arg(long, value_name = "S", default_value_t = 120, value_parser = value_parser!(u32).range(1..=86_400))]
+    /// Timeout, both for connecting after the last device has started and for the final check.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "2m")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=86_400))]
     pub(super) timeout_s: u32,
     /// Generator processes. By default, as many as the limit of open files requires.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(super::workers::PROCESSES_MAX)))]

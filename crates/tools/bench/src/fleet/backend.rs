@@ -59,7 +59,7 @@ impl Backend {
         let cause = match self.rejection.borrow().as_deref() {
             Some(error) => format!("has stopped: {error}"),
             None if self.last_activity.get().elapsed() < self.plan.response_timeout => {
-                "was still receiving or reconnecting; raise --timeout-s".to_owned()
+                "was still receiving or reconnecting; raise --timeout".to_owned()
             }
             None => return None,
         };

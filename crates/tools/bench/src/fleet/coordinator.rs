@@ -63,7 +63,7 @@ impl<'a> Coordinator<'a> {
         let verdict = self.check(status, check_started + timeout).await?;
         let mut failures = verdict.failures();
         failures.extend(self.backend.backlog_warning().filter(|_| verdict.has_missing_messages()));
-        failures.extend(connect_s.is_none().then(|| "not all devices connected within --timeout-s".to_owned()));
+        failures.extend(connect_s.is_none().then(|| "not all devices connected within --timeout".to_owned()));
         failures.extend(self.totals.first_rejection.clone());
         Ok(Report {
             bench: "fleet",

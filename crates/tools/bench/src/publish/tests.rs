@@ -24,7 +24,7 @@ type Subscribers = Arc<Mutex<Vec<(String, Sender<Vec<u8>>)>>>;
 const UNDER_WAY_MOST: usize = 4_096;
 
 fn arguments(server: &LoopbackServer, more: &str) -> BenchPublishArguments {
-    let line = format!("bench publish --target {} --duration-s 1 --warm-up-ms 100 {more}", server.address);
+    let line = format!("bench publish --target {} --duration 1s --warm-up 100ms {more}", server.address);
     match parse(&line) {
         BenchCommand::Publish(arguments) => arguments,
         _ => unreachable!(),

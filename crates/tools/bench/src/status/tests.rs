@@ -41,7 +41,7 @@ async fn codes_and_bodies_are_counted_and_all_ids_are_asked() {
         }
     })
     .await;
-    let report = measure(&arguments(&server, "--connections 4 --duration-s 1 --warm-up-ms 50 --ids 3")).await.unwrap();
+    let report = measure(&arguments(&server, "--connections 4 --duration 1s --warm-up 50ms --ids 3")).await.unwrap();
     assert_eq!(seen.lock().unwrap().len(), 3);
     assert!(report.answers > 100, "{report:?}");
     assert_eq!(report.codes.keys().copied().collect::<Vec<_>>(), [200, 503]);
@@ -74,8 +74,7 @@ async fn the_ids_of_batches_are_counted_one_by_one() {
         }
     })
     .await;
-    let report =
-        measure(&arguments(&server, "--connections 2 --duration-s 1 --warm-up-ms 0 --batch 10")).await.unwrap();
+    let report = measure(&arguments(&server, "--connections 2 --duration 1s --warm-up 0ms --batch 10")).await.unwrap();
     assert!(report.answers > 20 && report.errors.is_empty(), "{report:?}");
     assert_eq!(report.bodies["true"], report.answers * 5);
     assert_eq!(report.bodies["false"], report.answers * 5);
@@ -88,7 +87,7 @@ async fn the_benchmark_reconnects_if_the_server_closes_after_each_response() {
     let server =
         http_server(|_| async { "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 4\r\n\r\ntrue".to_owned() })
             .await;
-    let report = measure(&arguments(&server, "--connections 1 --duration-s 1 --warm-up-ms 0")).await.unwrap();
+    let report = measure(&arguments(&server, "--connections 1 --duration 1s --warm-up 0ms")).await.unwrap();
     assert!(report.answers > 10 && report.reconnects + 2 >= report.answers, "{report:?}");
     assert!(report.errors.is_empty());
 }
@@ -108,8 +107,7 @@ async fn a_stall_adds_latency_to_every_query_due_during_it() {
         }
     })
     .await;
-    let report =
-        measure(&arguments(&server, "--connections 1 --duration-s 2 --warm-up-ms 0 --rate 1000")).await.unwrap();
+    let report = measure(&arguments(&server, "--connections 1 --duration 2s --warm-up 0ms --rate 1000")).await.unwrap();
     assert_eq!(report.latency.count, 2_000, "{report:?}");
     assert_eq!(report.answers + report.not_started, 2_000);
     assert!(report.latency.p50_us < 200_000.0, "{report:?}");
@@ -125,8 +123,7 @@ async fn unsent_queries_record_their_wait_time() {
         response("200 OK", "true")
     })
     .await;
-    let report =
-        measure(&arguments(&server, "--connections 1 --duration-s 1 --warm-up-ms 0 --rate 100")).await.unwrap();
+    let report = measure(&arguments(&server, "--connections 1 --duration 1s --warm-up 0ms --rate 100")).await.unwrap();
     assert_eq!(report.answers + report.not_started, 100, "{report:?}");
     assert!(report.not_started >= 97, "{report:?}");
     assert_eq!(report.latency.count, 100);
@@ -136,7 +133,7 @@ async fn unsent_queries_record_their_wait_time() {
 #[tokio::test]
 async fn an_unreachable_server_fails_each_connection() {
     let server = http_server(|_| async { String::new() }).await;
-    let arguments = arguments(&server, "--connections 2 --duration-s 1 --warm-up-ms 0");
+    let arguments = arguments(&server, "--connections 2 --duration 1s --warm-up 0ms");
     server.end().await;
     let report = measure(&arguments).await.unwrap();
     assert_eq!(report.answers, 0);

@@ -29,7 +29,7 @@ pub(super) struct Report {
     pub(super) refused_before: BTreeMap<String, u64>,
     /// Number of connections that the broker closed unexpectedly.
     pub(super) lost: u64,
-    /// The results of the reconnects, or `None` if `--stay-away` kept the clients offline.
+    /// The results of the reconnects, or `None` if `--stay-offline` kept the clients offline.
     pub(super) returned: Option<ReconnectReport>,
     /// The results of the status queries, or `None` if `--status-url` was not given.
     pub(super) status: Option<StatusQueryReport>,
@@ -69,10 +69,10 @@ pub(super) struct StatusQueryReport {
     /// reconnected. These results are wrong unless connections were lost.
     pub(super) false_when_back: Option<u64>,
     /// Time from the mass disconnect to the last response that reported a client as online. Set only with
-    /// `--stay-away`.
+    /// `--stay-offline`.
     pub(super) last_true_s: Option<f64>,
     /// Time from the mass disconnect until every disconnected client had been reported offline, or `None` on timeout.
-    /// Set only with `--stay-away`.
+    /// Set only with `--stay-offline`.
     pub(super) all_false_s: Option<f64>,
 }
 

@@ -27,7 +27,7 @@ struct Seen {
 type World = Arc<Mutex<Seen>>;
 
 fn arguments(broker: &LoopbackServer, more: &str) -> BenchStormArguments {
-    let line = format!("bench storm --target {} --pause-ms 20 {more}", broker.address);
+    let line = format!("bench storm --target {} --pause 20ms {more}", broker.address);
     match parse(&line) {
         BenchCommand::Storm(arguments) => arguments,
         _ => unreachable!(),
@@ -123,7 +123,7 @@ async fn all_dropped_clients_reconnect_despite_a_busy_broker() {
 async fn dropped_clients_reconnect_only_after_all_are_reported_offline() {
     let world = World::default();
     let (broker, status) = (broker(&world, |_, _| 0).await, status(&world).await);
-    let more = format!("--count 40 --share 25 --stay-away --status-url http://{} --status-rate 400", status.address);
+    let more = format!("--count 40 --share 25 --stay-offline --status-url http://{} --status-rate 400", status.address);
     let report = measure(&arguments(&broker, &more)).await.unwrap();
     let asked = report.status.unwrap();
     assert!(report.returned.is_none() && report.dropped == 10);

@@ -95,7 +95,7 @@ impl Measurer {
     }
 
     fn arguments(&self, deployment: &Deployment, case: &Case) -> String {
-        let period = format!("--duration-s {} --warm-up-ms {WARM_UP_MS}", self.duration_s);
+        let period = format!("--duration {}s --warm-up {WARM_UP_MS}ms", self.duration_s);
         let at = |rate: Option<u32>| rate.map(|rate| format!("--rate {rate}")).unwrap_or_default();
         let targets =
             |most| deployment.mqtt.iter().take(most).map(|one| format!(" --target {one}")).collect::<String>();
@@ -114,7 +114,7 @@ impl Measurer {
                 format!("connect {} {login} --count {count} {subscribe}", targets(usize::MAX))
             }
             Load::Subscriptions => {
-                let subscribe = "--subscribe cmd/{id}/# --id-prefix ONE --inflight 500 --hold-s 1";
+                let subscribe = "--subscribe cmd/{id}/# --id-prefix ONE --inflight 500 --hold 1s";
                 format!("connect {} {login} --count {SUBSCRIPTIONS} {subscribe}", targets(1))
             }
             Load::Publish { shape, qos, persistent, rate } => {

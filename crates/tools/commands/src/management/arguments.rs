@@ -4,6 +4,7 @@ use super::search_options::{ClientSearchOptions, SessionSearchOptions};
 use crate::context::HttpLoginArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_api_model::Role;
+use rollcall_terminal::duration;
 use std::{net::IpAddr, path::PathBuf};
 
 // The options of a command that changes a setting. A doc comment would replace the command's help.
@@ -35,7 +36,9 @@ pub(crate) struct ManagementArguments {
 }
 
 #[derive(Subcommand, Debug)]
-pub(crate) enum ClientsCommand {
+pub enum ClientsCommand {
+    /// List clients with their state, node and user.
+    List(Box<ClientsArguments>),
     /// Show what is wrong with a client, followed by its status, session, subscriptions, queue and rejections.
     ///
     /// Exits with 1 if the client's status is unknown. A client with problems is not a failure.
@@ -43,10 +46,7 @@ pub(crate) enum ClientsCommand {
 }
 
 #[derive(Args, Debug)]
-#[command(args_conflicts_with_subcommands = true)]
 pub struct ClientsArguments {
-    #[command(subcommand)]
-    pub(crate) command: Option<ClientsCommand>,
     /// Only clients whose id has this prefix.
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
@@ -73,8 +73,8 @@ pub struct KickArguments {
     /// The client id.
     #[arg(value_name = "ID")]
     pub(crate) id: String,
-    /// Also delete the client's session, including its queued messages.
-    #[arg(long)]
+    /// Also remove the client's session, including its queued messages.
+    #[arg(long = "remove-session", alias = "delete-session")]
     pub(crate) delete_session: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
@@ -88,8 +88,9 @@ pub enum SessionsCommand {
     List(SessionListArguments),
     /// Show the persistent session of a client, and its oldest queued messages.
     Show(SessionShowArguments),
-    /// Delete the session of a client, with its subscriptions, its queue and its connection.
-    Delete(SessionArguments),
+    /// Remove the session of a client, with its subscriptions, its queue and its connection.
+    #[command(alias = "delete")]
+    Remove(SessionArguments),
 }
 
 #[derive(Args, Debug)]
@@ -195,8 +196,9 @@ pub struct LeaveArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct WaitArguments {
-    /// Timeout in seconds; exits with 1 when it expires.
-    #[arg(long, value_name = "S", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Timeout; exits with 1 when it expires.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "5m")]
+    #[arg(value_parser = duration::seconds::<u64>(1..=86_400))]
     pub(crate) timeout_s: u64,
 }
 
@@ -237,13 +239,21 @@ pub struct RestoreArguments {
 pub enum UsersCommand {
     /// List users with their roles.
     List(UserListArguments),
+    /// Show a user's role.
+    Show(NamedArguments),
+    /// Create a user, or change its role or password.
+    ///
+    /// With `--role`, an existing user keeps its password unless `--new-password` is given.
+    Set(Change<UserSetArguments>),
     /// Add a user.
+    #[command(hide = true)]
     Add(UserAddArguments),
     /// Change a user's role; the password is unchanged.
+    #[command(hide = true)]
     Role(Change<UserRoleArguments>),
     /// Remove a user; its connections are closed on all nodes.
     Remove(Change<NamedArguments>),
-    /// Change a user's password.
+    /// Change a user's password. Every user may change their own.
     Password(UserPasswordArguments),
 }
 
@@ -270,6 +280,20 @@ pub struct UserListArguments {
     /// Only users with this role.
     #[arg(long, value_enum, value_name = "ROLE")]
     pub(crate) role: Option<UserRole>,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct UserSetArguments {
+    /// The user's name.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) name: String,
+    /// The user's role. By default the current one, or client for a new user.
+    #[arg(long, value_enum, value_name = "ROLE")]
+    pub(crate) role: Option<UserRole>,
+    #[command(flatten)]
+    pub(crate) new: NewPasswordArguments,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -353,7 +377,8 @@ pub enum PoliciesCommand {
     /// policy goes before the file's next stored policy, or else at the end, but before `default_policy`.
     Set(PolicySetArguments),
     /// Change a policy's position; the first matching policy decides.
-    Place(PolicyPlaceArguments),
+    #[command(alias = "place")]
+    Move(PolicyPlaceArguments),
     /// Remove a policy.
     Remove(PolicyRemoveArguments),
     /// Show which rule would allow or deny a request.
@@ -366,7 +391,7 @@ pub struct PolicySetArguments {
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Put the file's policies together at this position, from 0.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long = "position", alias = "place", value_name = "POSITION")]
     pub(crate) place: Option<u32>,
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
@@ -393,7 +418,7 @@ pub struct PolicyPlaceArguments {
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
     /// New position, from 0; a position past the end moves the policy to the end.
-    #[arg(value_name = "PLACE")]
+    #[arg(value_name = "POSITION")]
     pub(crate) place: u32,
     /// Change nothing; report what the change would open or cut off, and what cannot match.
     #[arg(long)]
@@ -427,7 +452,7 @@ pub struct PolicyExplainArguments {
     #[arg(long, value_name = "NAME")]
     pub(crate) username: Option<String>,
     /// Source address of the request.
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long = "address", alias = "ip", value_name = "ADDRESS")]
     pub(crate) ip: Option<IpAddr>,
     /// QoS of the request.
     #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]

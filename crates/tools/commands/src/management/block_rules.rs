@@ -23,8 +23,13 @@ const HEADER: [&str; 6] = ["name", "kind", "include", "excludes", "remark", "exp
 pub enum BlockRulesCommand {
     /// List the block rules that have not expired.
     List(ListArguments),
-    /// Block client ids, users or addresses; matching clients are disconnected.
-    Add(Change<AddArguments>),
+    /// Show one block rule.
+    Show(RuleArguments),
+    /// Create or replace a rule that blocks client ids, users or addresses; matching clients are disconnected.
+    Set(Change<SetArguments>),
+    /// Create a block rule, and fail if it exists.
+    #[command(hide = true)]
+    Add(Change<SetArguments>),
     /// Remove a block rule.
     Remove(Change<RuleArguments>),
 }
@@ -40,7 +45,7 @@ pub struct RuleArguments {
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("kind").required(true)))]
-pub struct AddArguments {
+pub struct SetArguments {
     /// Block client ids that match this pattern, with `*` and `?`.
     #[arg(long, value_name = "PATTERN", group = "kind")]
     client_id: Option<String>,
@@ -72,7 +77,12 @@ pub fn run(command: &BlockRulesCommand) -> Result<(), Failure> {
             }
             output::print(table(&HEADER, &list.body.block_rules, row))
         }
-        BlockRulesCommand::Add(arguments) => add(arguments),
+        BlockRulesCommand::Show(RuleArguments { name, api }) => {
+            let rule: Received<BlockRule> = Api::new(api)?.read(&path(name))?;
+            if api.json { output::json(rule.json) } else { output::print(table(&HEADER, [&rule.body], row)) }
+        }
+        BlockRulesCommand::Set(arguments) => put(arguments, &[], "stored"),
+        BlockRulesCommand::Add(arguments) => put(arguments, &[("If-None-Match", "*")], "added"),
         BlockRulesCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
         BlockRulesCommand::Remove(Change { of: RuleArguments { name, api }, .. }) => {
             Api::new(api)?.delete(&path(name))?;
@@ -90,7 +100,11 @@ fn path(name: &str) -> String {
     format!("block-rules/{}", encode_segment(name))
 }
 
-fn add(Change { of: arguments, dry_run }: &Change<AddArguments>) -> Result<(), Failure> {
+fn put(
+    Change { of: arguments, dry_run }: &Change<SetArguments>,
+    headers: &[(&str, &str)],
+    result: &str,
+) -> Result<(), Failure> {
     let RuleArguments { name, api } = &arguments.rule;
     let (kind, include) = match (&arguments.client_id, &arguments.username) {
         (Some(_), _) => (BlockKind::ClientId, &arguments.client_id),
@@ -106,8 +120,6 @@ fn add(Change { of: arguments, dry_run }: &Change<AddArguments>) -> Result<(), F
         expires_in_s: arguments.expires_in.map(|ms| ms / 1000),
         remark: arguments.remark.clone().unwrap_or_default()
     });
-    // Replacing a rule would silently unblock the clients that it matches.
-    let only_new = [("If-None-Match", "*")];
     let explain = |failure: Failure| match failure.messages() {
         [why] if why.starts_with("412") => {
             Failure::new(format!("412: block rule {} already exists; remove it first", printable(name)))
@@ -115,11 +127,11 @@ fn add(Change { of: arguments, dry_run }: &Change<AddArguments>) -> Result<(), F
         _ => failure,
     };
     if *dry_run {
-        return dry_run_put(api, &path(name), &only_new, &body.to_string()).map_err(explain);
+        return dry_run_put(api, &path(name), headers, &body.to_string()).map_err(explain);
     }
-    let rule = Api::new(api)?.send(Method::Put, &path(name), &only_new, &body.to_string()).map_err(explain)?;
+    let rule = Api::new(api)?.send(Method::Put, &path(name), headers, &body.to_string()).map_err(explain)?;
     match api.json {
         true => output::json(String::from_utf8_lossy(&rule)),
-        false => output::line(format_args!("block rule {} is added", printable(name))),
+        false => output::line(format_args!("block rule {} is {result}", printable(name))),
     }
 }

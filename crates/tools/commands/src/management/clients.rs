@@ -29,11 +29,11 @@ const FOUND: Listing<FoundClients> = Listing {
     row: |found| row(&found.client).into_iter().chain([optional(found.address.as_ref())]).collect(),
 };
 
-pub fn run(arguments: &ClientsArguments) -> Result<(), Failure> {
-    match &arguments.command {
-        Some(ClientsCommand::Show(client)) => client_details::show(client),
-        None if *arguments.options == ClientSearchOptions::default() => list(arguments),
-        None => search(arguments),
+pub fn run(command: &ClientsCommand) -> Result<(), Failure> {
+    match command {
+        ClientsCommand::List(arguments) if *arguments.options == ClientSearchOptions::default() => list(arguments),
+        ClientsCommand::List(arguments) => search(arguments),
+        ClientsCommand::Show(client) => client_details::show(client),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Implements `rollcall sinks`, `sources` and `rules`. Their settings are managed with `rollcall resources`.
+//! Implements `rollcall sinks`, `sources` and `rules`.
 
 use super::{
     Api, CONNECTION_TEST_TIMEOUT, Method,
@@ -6,7 +6,7 @@ use super::{
     dead_letters::DeadLetters,
     json_file,
     received::Received,
-    resources::print_warnings,
+    resources::{KindCommand, print_warnings},
     status_table::{self, StatusTableArguments},
     table::{cells, optional, table, time},
 };
@@ -27,8 +27,11 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub enum SinksCommand {
-    /// Show the state, lag and counters of all sinks, or of one.
-    Status(StatusArguments),
+    /// List the sinks with their state, lag and counters.
+    #[command(alias = "status")]
+    List(StatusArguments),
+    #[command(flatten)]
+    Resource(KindCommand),
     /// Test a sink's connection without saving it or sending a record. Exits with 1 if it fails.
     Test(ConnectionTestArguments),
     /// List the records that block a sink, with the target's answer.
@@ -39,8 +42,9 @@ pub enum SinksCommand {
     DeadLetters(DeadLettersArguments),
     /// Send all dead letters of a sink again.
     RetryDeadLetters(SinkArguments),
-    /// Delete all dead letters of a sink.
-    DeleteDeadLetters(SinkArguments),
+    /// Remove all dead letters of a sink.
+    #[command(alias = "delete-dead-letters")]
+    RemoveDeadLetters(SinkArguments),
     /// Export the current status of clients to a sink again.
     Resync(ResyncArguments),
     /// Keep the status of every device in a PostgreSQL table.
@@ -52,22 +56,29 @@ pub enum SinksCommand {
 
 #[derive(Subcommand, Debug)]
 pub enum SourcesCommand {
-    /// Show the state and counters of all sources, or of one.
-    Status(StatusArguments),
+    /// List the sources with their state and counters.
+    #[command(alias = "status")]
+    List(StatusArguments),
+    #[command(flatten)]
+    Resource(KindCommand),
     /// Test a source's connection without saving it or consuming a record. Exits with 1 if it fails.
     Test(ConnectionTestArguments),
     /// List the records that a source could not publish.
     DeadLetters(SourceDeadLettersArguments),
     /// Publish all dead letters of a source, with its current settings.
     RetryDeadLetters(SourceArguments),
-    /// Delete all dead letters of a source.
-    DeleteDeadLetters(SourceArguments),
+    /// Remove all dead letters of a source.
+    #[command(alias = "delete-dead-letters")]
+    RemoveDeadLetters(SourceArguments),
 }
 
 #[derive(Subcommand, Debug)]
 pub enum RulesCommand {
-    /// Show how many messages each rule, or one, has matched, filtered out and failed on.
-    Status(StatusArguments),
+    /// List the rules, with how many messages each has matched, filtered out and failed on.
+    #[command(alias = "status")]
+    List(StatusArguments),
+    #[command(flatten)]
+    Resource(KindCommand),
     /// Run a statement on a sample message, and print what a sink would get.
     Test(RuleTestArguments),
 }
@@ -116,7 +127,7 @@ pub struct ConnectionTestArguments {
     /// The name under which the settings are or would be saved.
     #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
-    /// A file as for `rollcall resources put`; `-` is standard input. Without it, the saved settings are tested.
+    /// A file as for `set`; `-` is standard input. Without it, the saved settings are tested.
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -180,7 +191,7 @@ pub struct RuleTestArguments {
     #[arg(long, default_value_t = 1)]
     qos: u8,
     /// The user of the sample's publisher.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "username", alias = "client-username", value_name = "NAME")]
     client_username: Option<String>,
     /// The sample's publisher.
     #[arg(long, value_name = "ID")]
@@ -191,10 +202,11 @@ pub struct RuleTestArguments {
 
 pub fn sinks(command: &SinksCommand) -> Result<(), Failure> {
     match command {
-        SinksCommand::Status(arguments) => {
+        SinksCommand::List(arguments) => {
             let header = ["name", "state", "lag", "pending", "delivered", "dead", "dropped", "spool", "error"];
             status("sinks", arguments, &header, sink_row)
         }
+        SinksCommand::Resource(command) => command.run("sinks"),
         SinksCommand::Test(arguments) => test_connection("sinks", arguments),
         SinksCommand::Blocking(sink) => blocking(sink),
         SinksCommand::Skip(arguments) => skip(arguments),
@@ -202,22 +214,23 @@ pub fn sinks(command: &SinksCommand) -> Result<(), Failure> {
         SinksCommand::StatusTable(arguments) => status_table::run(arguments),
         SinksCommand::DeadLetters(DeadLettersArguments { sink, limit }) => sink.dead_letters().list_of_sink(*limit),
         SinksCommand::RetryDeadLetters(sink) => sink.dead_letters().retry(),
-        SinksCommand::DeleteDeadLetters(sink) => sink.dead_letters().delete(),
+        SinksCommand::RemoveDeadLetters(sink) => sink.dead_letters().delete(),
     }
 }
 
 pub fn sources(command: &SourcesCommand) -> Result<(), Failure> {
     match command {
-        SourcesCommand::Status(arguments) => {
+        SourcesCommand::List(arguments) => {
             let header = ["name", "state", "published", "dropped", "error"];
             status("sources", arguments, &header, source_row)
         }
+        SourcesCommand::Resource(command) => command.run("sources"),
         SourcesCommand::Test(arguments) => test_connection("sources", arguments),
         SourcesCommand::DeadLetters(SourceDeadLettersArguments { source, limit }) => {
             source.dead_letters().list_of_source(*limit)
         }
         SourcesCommand::RetryDeadLetters(source) => source.dead_letters().retry(),
-        SourcesCommand::DeleteDeadLetters(source) => source.dead_letters().delete(),
+        SourcesCommand::RemoveDeadLetters(source) => source.dead_letters().delete(),
     }
 }
 
@@ -326,7 +339,8 @@ fn resync(ResyncArguments { sink, client_ids }: &ResyncArguments) -> Result<(), 
 
 pub fn rules(command: &RulesCommand) -> Result<(), Failure> {
     match command {
-        RulesCommand::Status(arguments) => rule_counters(arguments),
+        RulesCommand::List(arguments) => rule_counters(arguments),
+        RulesCommand::Resource(command) => command.run("rules"),
         RulesCommand::Test(arguments) => test_rule(arguments),
     }
 }

@@ -30,7 +30,7 @@ pub fn run(command: &PoliciesCommand) -> Result<(), Failure> {
         PoliciesCommand::List(arguments) => list(arguments),
         PoliciesCommand::Show(arguments) => show(arguments),
         PoliciesCommand::Set(arguments) => set(arguments),
-        PoliciesCommand::Place(arguments) => set_position(arguments),
+        PoliciesCommand::Move(arguments) => set_position(arguments),
         PoliciesCommand::Remove(arguments) => remove(arguments),
         PoliciesCommand::Explain(arguments) => explain(arguments),
     }

@@ -1,4 +1,4 @@
-//! Implements `rollcall refusals`, which lists recently rejected connections.
+//! Implements `rollcall rejections`, which lists recently rejected connections.
 
 use super::{Api, arguments::RefusalsArguments, listing::parameters, received::Received, table::optional};
 use crate::utc::utc;

@@ -26,38 +26,52 @@ pub enum ResourcesCommand {
     /// List the kinds of resources and their limits; `--json` adds an example of each.
     Kinds(ListArguments),
     /// List the resources of one kind.
-    List(KindArguments),
-    /// Print a resource as JSON, in the format that `put` accepts. Secrets are omitted.
-    Get(ResourceArguments),
+    List(OfKind<ListArguments>),
+    /// Print a resource as JSON, in the format that `set` accepts. Secrets are omitted.
+    #[command(alias = "get")]
+    Show(OfKind<ResourceArguments>),
     /// Create or replace a resource from a JSON file.
-    Put(Change<PutArguments>),
-    /// Delete a resource.
-    Delete(Change<ResourceArguments>),
+    #[command(alias = "put")]
+    Set(OfKind<Change<SetArguments>>),
+    /// Remove a resource.
+    #[command(alias = "delete")]
+    Remove(OfKind<Change<ResourceArguments>>),
+}
+
+// The subcommands of a kind that has its own command, such as `sinks`. A doc comment would replace that command's help.
+#[derive(Subcommand, Debug)]
+pub enum KindCommand {
+    /// Print the settings of one as JSON, in the format that `set` accepts. Secrets are omitted.
+    Show(ResourceArguments),
+    /// Create or replace one from a JSON file.
+    Set(Change<SetArguments>),
+    /// Remove one.
+    Remove(Change<ResourceArguments>),
 }
 
 #[derive(Args, Debug)]
-pub struct KindArguments {
+pub struct OfKind<T: Args> {
     /// The kind, as listed by `rollcall resources kinds`.
     #[arg(value_name = "KIND")]
     kind: String,
+    #[command(flatten)]
+    arguments: T,
+}
+
+#[derive(Args, Debug)]
+pub struct ResourceArguments {
+    /// Its name.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
     #[command(flatten)]
     api: ManagementArguments,
 }
 
 #[derive(Args, Debug)]
-pub struct ResourceArguments {
-    #[command(flatten)]
-    of: KindArguments,
-    /// The resource's name.
-    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    name: String,
-}
-
-#[derive(Args, Debug)]
-pub struct PutArguments {
+pub struct SetArguments {
     #[command(flatten)]
     resource: ResourceArguments,
-    /// A file with one JSON object; `-` is standard input.
+    /// A file with one JSON object; `-` is standard input. `rollcall resources kinds --json` has examples.
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -65,35 +79,42 @@ pub struct PutArguments {
 pub fn run(command: &ResourcesCommand) -> Result<(), Failure> {
     match command {
         ResourcesCommand::Kinds(arguments) => kinds(&arguments.api),
-        ResourcesCommand::List(arguments) => list(arguments),
-        ResourcesCommand::Get(arguments) => get(arguments),
-        ResourcesCommand::Put(arguments) => put(arguments),
-        ResourcesCommand::Delete(arguments) => delete(arguments),
+        ResourcesCommand::List(OfKind { kind, arguments }) => list(kind, arguments),
+        ResourcesCommand::Show(OfKind { kind, arguments }) => show(kind, arguments),
+        ResourcesCommand::Set(OfKind { kind, arguments }) => set(kind, arguments),
+        ResourcesCommand::Remove(OfKind { kind, arguments }) => remove(kind, arguments),
     }
 }
 
-impl KindArguments {
-    /// Returns a client once the node has confirmed the kind. Without this check, a kind such as `users` would reach
-    /// another endpoint.
-    fn connect(&self) -> Result<Api, Failure> {
-        let api = Api::new(&self.api)?;
-        let ResourceKinds { kinds } = api.read("resource-kinds")?;
-        let known: Vec<&str> = kinds.iter().map(|kind| kind.kind.as_str()).collect();
-        if !known.contains(&self.kind.as_str()) {
-            return Err(Failure::new(format!("unknown kind {:?}; use one of: {}", self.kind, known.join(", "))));
+impl KindCommand {
+    pub(super) fn run(&self, kind: &str) -> Result<(), Failure> {
+        match self {
+            KindCommand::Show(arguments) => show(kind, arguments),
+            KindCommand::Set(arguments) => set(kind, arguments),
+            KindCommand::Remove(arguments) => remove(kind, arguments),
         }
-        Ok(api)
     }
+}
+
+/// Returns a client once the node has confirmed the kind. Without this check, a kind such as `users` would reach
+/// another endpoint.
+fn connect(kind: &str, arguments: &ManagementArguments) -> Result<Api, Failure> {
+    let api = Api::new(arguments)?;
+    let ResourceKinds { kinds } = api.read("resource-kinds")?;
+    let known: Vec<&str> = kinds.iter().map(|kind| kind.kind.as_str()).collect();
+    if !known.contains(&kind) {
+        return Err(Failure::new(format!("unknown kind {kind:?}; use one of: {}", known.join(", "))));
+    }
+    Ok(api)
 }
 
 impl ResourceArguments {
-    fn path(&self) -> String {
-        format!("{}/{}", self.of.kind, encode_segment(&self.name))
+    fn path(&self, kind: &str) -> String {
+        format!("{kind}/{}", encode_segment(&self.name))
     }
 
-    fn print_result(&self, object: &Value, result: &str) -> Result<(), Failure> {
-        let sentence = format!("{}/{} is {result}", self.of.kind, printable(&self.name));
-        output::print_result(self.of.api.json, object, sentence)
+    fn print_result(&self, kind: &str, object: &Value, result: &str) -> Result<(), Failure> {
+        output::print_result(self.api.json, object, format_args!("{kind}/{} is {result}", printable(&self.name)))
     }
 }
 
@@ -107,8 +128,8 @@ fn kinds(arguments: &ManagementArguments) -> Result<(), Failure> {
     }))
 }
 
-fn list(arguments: &KindArguments) -> Result<(), Failure> {
-    let list: Received<Resources> = arguments.connect()?.read(&arguments.kind)?;
+fn list(kind: &str, arguments: &ListArguments) -> Result<(), Failure> {
+    let list: Received<Resources> = connect(kind, &arguments.api)?.read(kind)?;
     if arguments.api.json {
         return list.print_json(arguments.api.json_lines);
     }
@@ -147,34 +168,37 @@ fn remove_unset_fields(value: &mut Value) {
     }
 }
 
-fn get(arguments: &ResourceArguments) -> Result<(), Failure> {
-    let resource: Value = arguments.of.connect()?.read(&arguments.path())?;
-    match arguments.of.api.json {
+fn show(kind: &str, arguments: &ResourceArguments) -> Result<(), Failure> {
+    let resource: Value = connect(kind, &arguments.api)?.read(&arguments.path(kind))?;
+    match arguments.api.json {
         true => output::json(resource),
         false => output::json(format_args!("{resource:#}")),
     }
 }
 
-fn put(Change { of: PutArguments { resource, file }, dry_run }: &Change<PutArguments>) -> Result<(), Failure> {
+fn set(
+    kind: &str,
+    Change { of: SetArguments { resource, file }, dry_run }: &Change<SetArguments>,
+) -> Result<(), Failure> {
     let (_, body) = json_file::read_with_text(file)?;
-    let api = resource.of.connect()?;
+    let api = connect(kind, &resource.api)?;
     if *dry_run {
-        return dry_run_put(&resource.of.api, &resource.path(), &[], &body);
+        return dry_run_put(&resource.api, &resource.path(kind), &[], &body);
     }
-    let stored = api.send(Method::Put, &resource.path(), &[], &body)?;
+    let stored = api.send(Method::Put, &resource.path(kind), &[], &body)?;
     let stored: Received<Resource> =
         serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
-    api.findings.print_rest(&resource.path(), &stored.body);
-    resource.print_result(&stored.json, "stored")
+    api.findings.print_rest(&resource.path(kind), &stored.body);
+    resource.print_result(kind, &stored.json, "stored")
 }
 
-fn delete(Change { of: arguments, dry_run }: &Change<ResourceArguments>) -> Result<(), Failure> {
-    let api = arguments.of.connect()?;
+fn remove(kind: &str, Change { of: arguments, dry_run }: &Change<ResourceArguments>) -> Result<(), Failure> {
+    let api = connect(kind, &arguments.api)?;
     if *dry_run {
-        return dry_run_delete(&arguments.of.api, &arguments.path());
+        return dry_run_delete(&arguments.api, &arguments.path(kind));
     }
-    api.delete(&arguments.path())?;
-    arguments.print_result(&json!({ "name": arguments.name, "deleted": true }), "deleted")
+    api.delete(&arguments.path(kind))?;
+    arguments.print_result(kind, &json!({ "name": arguments.name, "deleted": true }), "deleted")
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub fn run(command: &SessionsCommand) -> Result<(), Failure> {
             }
         }
         SessionsCommand::Show(arguments) => show(arguments),
-        SessionsCommand::Delete(SessionArguments { id, api }) => {
+        SessionsCommand::Remove(SessionArguments { id, api }) => {
             Api::new(api)?.delete(&path(id))?;
             let done = json!({ "client_id": id, "session_deleted": true });
             output::print_result(api.json, &done, format_args!("{}: its session is deleted", printable(id)))

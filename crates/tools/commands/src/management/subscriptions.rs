@@ -2,7 +2,7 @@
 
 use super::{
     Api, Method,
-    arguments::{ManagementArguments, SessionArguments},
+    arguments::ManagementArguments,
     listing::Listing,
     received::Received,
     search_options::SubscriptionSearchOptions,
@@ -15,6 +15,7 @@ use rollcall_api_model::{
 };
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
+    duration,
     failure::Failure,
     output::{self, printable},
 };
@@ -66,8 +67,8 @@ const SLOW: Listing<SlowSubscribers> = Listing {
 
 #[derive(Subcommand, Debug)]
 pub enum SubscriptionsCommand {
-    /// List the subscriptions of a client. `rollcall topics` lists the filters of all clients.
-    List(SessionArguments),
+    /// List the subscriptions of all clients, or of one.
+    List(ListArguments),
     /// Search the subscriptions of all clients, for example for the subscribers of a topic.
     Find(FindSubscriptionsArguments),
     /// List the connected clients whose messages wait longest.
@@ -75,9 +76,19 @@ pub enum SubscriptionsCommand {
     /// List shared subscription groups with their members and unacknowledged messages.
     Groups(PrefixArguments),
     /// Subscribe a connected client or an offline persistent session, within the client's own permissions.
-    Add(AddArguments),
+    #[command(alias = "add")]
+    Set(SetArguments),
     /// Remove a subscription of a client.
     Remove(FilterArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct ListArguments {
+    /// Only the subscriptions of this client.
+    #[arg(value_name = "ID")]
+    id: Option<String>,
+    #[command(flatten)]
+    api: ManagementArguments,
 }
 
 #[derive(Args, Debug)]
@@ -106,7 +117,8 @@ pub struct FindSubscriptionsArguments {
 #[derive(Args, Debug)]
 pub struct SlowArguments {
     /// The shortest delay that counts as slow.
-    #[arg(long, value_name = "MS", default_value_t = 500)]
+    #[arg(long = "min-delay", value_name = "DURATION", default_value = "500ms")]
+    #[arg(value_parser = duration::millis::<u64>(0..=u64::MAX))]
     min_delay_ms: u64,
     /// Maximum number of clients to list.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
@@ -128,7 +140,7 @@ pub struct FilterArguments {
 }
 
 #[derive(Args, Debug)]
-pub struct AddArguments {
+pub struct SetArguments {
     /// Maximum QoS of the subscription.
     #[arg(long, value_name = "QOS", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: u8,
@@ -146,7 +158,8 @@ pub fn topics(PrefixArguments { prefix, limit, api }: &PrefixArguments) -> Resul
 pub fn run(command: &SubscriptionsCommand) -> Result<(), Failure> {
     let path = |id: &str| format!("clients/{}/subscriptions", encode_segment(id));
     match command {
-        SubscriptionsCommand::List(SessionArguments { id, api }) => {
+        SubscriptionsCommand::List(ListArguments { id: None, api }) => FOUND.print(api, &[], None),
+        SubscriptionsCommand::List(ListArguments { id: Some(id), api }) => {
             let list: Received<Subscriptions> = Api::new(api)?.read(&path(id))?;
             if api.json { list.print_json_lines() } else { output::print(subscription_table(&list.body.subscriptions)) }
         }
@@ -159,7 +172,7 @@ pub fn run(command: &SubscriptionsCommand) -> Result<(), Failure> {
         SubscriptionsCommand::Groups(PrefixArguments { prefix, limit, api }) => {
             GROUPS.print(api, &[("prefix", prefix)], *limit)
         }
-        SubscriptionsCommand::Add(AddArguments { qos, condition, subscription }) => {
+        SubscriptionsCommand::Set(SetArguments { qos, condition, subscription }) => {
             let FilterArguments { id, filter, api } = subscription;
             let body = json!(GivenSubscription {
                 filter: Some(filter.clone()),

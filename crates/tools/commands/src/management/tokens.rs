@@ -23,10 +23,13 @@ const HEADER: [&str; 9] = ["id", "role", "creator", "remark", "created", "expire
 pub enum TokensCommand {
     /// List API tokens, without their secrets.
     List(ListArguments),
+    /// Show one API token, without its secret.
+    Show(TokenArguments),
     /// Create an API token and print it. It cannot be shown again.
     Create(CreateArguments),
-    /// Revoke an API token.
-    Revoke(RevokeArguments),
+    /// Remove an API token, which revokes it.
+    #[command(alias = "revoke")]
+    Remove(TokenArguments),
 }
 
 #[derive(Args, Debug)]
@@ -51,7 +54,7 @@ pub struct CreateArguments {
 }
 
 #[derive(Args, Debug)]
-pub struct RevokeArguments {
+pub struct TokenArguments {
     /// The token's id, as listed by `rollcall tokens list`.
     #[arg(value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     id: String,
@@ -68,8 +71,12 @@ pub fn run(command: &TokensCommand) -> Result<(), Failure> {
             }
             output::print(table(&HEADER, &list.body.tokens, row))
         }
+        TokensCommand::Show(TokenArguments { id, api }) => {
+            let token: Received<Token> = Api::new(api)?.read(&format!("tokens/{}", encode_segment(id)))?;
+            if api.json { output::json(token.json) } else { output::print(table(&HEADER, [&token.body], row)) }
+        }
         TokensCommand::Create(arguments) => create(arguments),
-        TokensCommand::Revoke(RevokeArguments { id, api }) => {
+        TokensCommand::Remove(TokenArguments { id, api }) => {
             Api::new(api)?.delete(&format!("tokens/{}", encode_segment(id)))?;
             let sentence = format!("token {} is revoked", printable(id));
             output::print_result(api.json, &json!({ "id": id, "revoked": true }), sentence)

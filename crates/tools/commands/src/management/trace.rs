@@ -5,6 +5,7 @@ use crate::{payload, utc::utc};
 use clap::{ArgGroup, Args};
 use rollcall_api_model::{PacketLine, PacketTraceLine};
 use rollcall_terminal::{
+    duration,
     failure::Failure,
     output::{self, printable},
 };
@@ -28,7 +29,8 @@ pub struct TraceArguments {
     #[arg(long, value_name = "FILTER", group = "subject")]
     topic: Option<String>,
     /// Duration of the trace.
-    #[arg(long, value_name = "S", default_value_t = 60, value_parser = clap::value_parser!(u16).range(1..=3600))]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = duration::seconds::<u16>(1..=3600))]
     seconds: u16,
     #[command(flatten)]
     api: ManagementArguments,

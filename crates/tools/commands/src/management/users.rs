@@ -4,13 +4,14 @@ use super::{
     Api, Method,
     arguments::{
         Change, NamedArguments, NewPasswordArguments, UserAddArguments, UserListArguments, UserPasswordArguments,
-        UserRoleArguments, UsersCommand,
+        UserRole, UserRoleArguments, UserSetArguments, UsersCommand,
     },
     findings::{dry_run_delete, dry_run_put},
     listing::parameters,
     received::Received,
+    table::table,
 };
-use rollcall_api_model::{GivenPassword, GivenUser, Users, password_weakness};
+use rollcall_api_model::{GivenPassword, GivenUser, User, Users, password_weakness};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
@@ -28,6 +29,8 @@ const PASSWORD_LINE_BYTES_MAX: u64 = 8 << 10;
 pub fn run(command: &UsersCommand) -> Result<(), Failure> {
     match command {
         UsersCommand::List(arguments) => list(arguments),
+        UsersCommand::Show(arguments) => show(arguments),
+        UsersCommand::Set(arguments) => set(arguments),
         UsersCommand::Add(arguments) => add(arguments),
         UsersCommand::Role(arguments) => change_role(arguments),
         UsersCommand::Remove(Change { of, dry_run: true }) => dry_run_delete(&of.api, &path(&of.name)),
@@ -60,8 +63,44 @@ fn list(arguments: &UserListArguments) -> Result<(), Failure> {
     if arguments.api.json {
         return output::json_list("users", &objects, arguments.api.json_lines);
     }
-    let rows: Vec<Vec<String>> = users.into_iter().map(|user| vec![user.username, user.role.to_string()]).collect();
-    output::print(output::table(&["user", "role"], &rows, &mut Vec::new(), true))
+    print_table(users)
+}
+
+fn print_table(users: Vec<User>) -> Result<(), Failure> {
+    output::print(table(&["user", "role"], users, |user| vec![user.username, user.role.to_string()]))
+}
+
+fn show(NamedArguments { name, api }: &NamedArguments) -> Result<(), Failure> {
+    let user: Received<User> = Api::new(api)?.read(&path(name))?;
+    if api.json { output::json(user.json) } else { print_table(vec![user.body]) }
+}
+
+fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(), Failure> {
+    let (name, role) = (&arguments.name, arguments.role.map(UserRole::to_model));
+    let (api, path) = (Api::new(&arguments.api)?, path(name));
+    let exists = match api.get(&path) {
+        Ok(_) => true,
+        Err(failure) if matches!(failure.messages(), [why] if why.starts_with("404:")) => false,
+        Err(failure) => return Err(failure),
+    };
+    let keeps_password = exists && role.is_some() && arguments.new.new_password.is_none();
+    let password = if keeps_password { None } else { Some(password(&arguments.new)?) };
+    let body = json!(GivenUser { role, password: password.clone(), ..GivenUser::default() }).to_string();
+    if *dry_run {
+        return dry_run_put(&arguments.api, &path, &[], &body);
+    }
+    let user: Received<User> = serde_json::from_slice(&api.send(Method::Put, &path, &[], &body)?)
+        .map_err(|_| Failure::new("the response is not a user"))?;
+    if let Some(password) = &password {
+        warn_about_password(name, password);
+    }
+    let (name, role) = (printable(name), &user.body.role);
+    let sentence = match (exists, keeps_password) {
+        (false, _) => format!("{name} is added with role {role}"),
+        (true, false) => format!("{name} has role {role} and the new password"),
+        (true, true) => format!("{name} has role {role}; the password is unchanged"),
+    };
+    output::print_result(arguments.api.json, &user.json, sentence)
 }
 
 fn add(arguments: &UserAddArguments) -> Result<(), Failure> {

@@ -2,6 +2,7 @@
 
 use crate::context::LoginArguments;
 use clap::{Args, ValueEnum};
+use rollcall_terminal::duration;
 use std::{ffi::OsString, path::PathBuf};
 
 /// The limit for a string or binary field of a packet (MQTT 5.0, 1.5.4).
@@ -51,8 +52,9 @@ pub struct PubArguments {
     /// Set the RETAIN flag.
     #[arg(long, short)]
     pub(super) retain: bool,
-    /// Timeout for connecting, and again for the acknowledgement, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Timeout for connecting, and again for the acknowledgement.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = duration::seconds::<u64>(1..=86_400))]
     pub(super) timeout_s: u64,
     /// Print the result as JSON.
     #[arg(long)]
@@ -78,8 +80,9 @@ pub(crate) struct PropertyArguments {
     /// Correlation data.
     #[arg(long, value_name = "TEXT", value_parser = field)]
     pub(super) correlation_data: Option<String>,
-    /// Message expiry interval in seconds.
-    #[arg(long, value_name = "S")]
+    /// Message expiry interval.
+    #[arg(long = "expiry", value_name = "DURATION")]
+    #[arg(value_parser = duration::seconds::<u32>(0..=u64::from(u32::MAX)))]
     pub(super) expiry_s: Option<u32>,
     /// Mark the payload as UTF-8 (payload format indicator 1).
     #[arg(long)]
@@ -100,8 +103,9 @@ pub struct SubArguments {
     /// Exit after this many messages.
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) count: Option<u64>,
-    /// Exit after this many seconds: with 1 if `--count` is not reached, otherwise with 0.
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Exit after this time: with 1 if `--count` is not reached, otherwise with 0.
+    #[arg(long = "timeout", value_name = "DURATION")]
+    #[arg(value_parser = duration::seconds::<u32>(1..=u64::from(u32::MAX)))]
     pub(super) timeout_s: Option<u32>,
     /// Print one JSON object per message, with its exact payload, QoS, RETAIN flag and properties.
     #[arg(long)]

@@ -11,7 +11,7 @@ use crate::mqtt_address::Address;
 use clap::Args;
 use rollcall_api_model::Message;
 use rollcall_mqtt_codec::{self as wire, v5};
-use rollcall_terminal::failure::Failure;
+use rollcall_terminal::{duration, failure::Failure};
 use rollcall_text_files::read_secret_file;
 use std::{
     collections::BTreeMap,
@@ -50,8 +50,9 @@ pub(crate) struct OtherBrokerArguments {
     /// Topic filter; can be repeated.
     #[arg(long, value_name = "FILTER", default_value = "#", value_parser = filter)]
     filter: Vec<String>,
-    /// Stop reading when no retained message arrives for this many seconds. MQTT does not mark the last one.
-    #[arg(long, value_name = "S", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// Stop reading when no retained message arrives for this long. MQTT does not mark the last one.
+    #[arg(long = "idle", value_name = "DURATION", default_value = "3s")]
+    #[arg(value_parser = duration::seconds::<u64>(1..=3600))]
     idle_s: u64,
 }
 

@@ -2,6 +2,7 @@
 
 use crate::context::HttpLoginArguments;
 use clap::Args;
+use rollcall_terminal::duration;
 
 #[derive(Args, Debug)]
 pub struct StatusArguments {
@@ -22,7 +23,8 @@ pub struct StatusArguments {
     /// Maximum retries after 429 or 503; each waits as long as the node requests.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) retries: u8,
-    /// Timeout for one query, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
+    /// Timeout for one query.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "5s")]
+    #[arg(value_parser = duration::millis::<u64>(1..=600_000))]
     pub(crate) timeout_ms: u64,
 }

@@ -25,19 +25,24 @@ pub enum DevicesCommand {
     List(ListArguments),
     /// Show one identity, without its keys.
     Show(DeviceArguments),
-    /// Create an identity with two random keys, and print them.
-    Add(AddArguments),
+    /// Create an identity with two random keys, or replace its properties. Prints the keys.
+    ///
+    /// An existing identity keeps its keys, unless `--keyless` is given. Without `--property`, it keeps its properties.
+    Set(SetArguments),
+    /// Create an identity, and fail if it exists.
+    #[command(hide = true)]
+    Add(SetArguments),
     /// Print the keys of an identity. The audit log records this.
     Keys(DeviceArguments),
     /// Replace one key with a random one, and print both. The device stays connected.
     Rotate(RotateArguments),
-    /// Delete both keys and keep the properties. The device can then log in with other credentials.
+    /// Remove both keys and keep the properties. The device can then log in with other credentials.
     RemoveKeys(DeviceArguments),
     /// Let a disabled device connect again.
     Enable(DeviceArguments),
     /// Disconnect a device and reject its client id, with any credentials.
     Disable(DeviceArguments),
-    /// Delete an identity, and disconnect its device.
+    /// Remove an identity, and disconnect its device.
     Remove(DeviceArguments),
     /// Create or update identities from a CSV or JSON Lines file.
     ///
@@ -70,13 +75,13 @@ pub struct DeviceArguments {
 }
 
 #[derive(Args, Debug)]
-pub struct AddArguments {
+pub struct SetArguments {
     #[command(flatten)]
     device: DeviceArguments,
     /// A label for fleets. It is also added to the messages of a device with a token. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
     property: Vec<UserProperty>,
-    /// Generate no keys, to label a device that logs in with a password or a certificate.
+    /// Store no keys, to label a device that logs in with a password or a certificate.
     #[arg(long)]
     keyless: bool,
 }
@@ -108,7 +113,15 @@ pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
         DevicesCommand::Keys(device) => {
             print(device, &Api::new(&device.api)?.read(&format!("device-keys/{}", encode_segment(&device.id)))?)
         }
-        DevicesCommand::Add(AddArguments { device, property, keyless }) => {
+        DevicesCommand::Set(SetArguments { device, property, keyless }) => {
+            let body = GivenIdentity {
+                properties: (!property.is_empty()).then(|| property.clone()),
+                keyless: keyless.then_some(true),
+                ..GivenIdentity::default()
+            };
+            print(device, &send(device, &[], &body)?)
+        }
+        DevicesCommand::Add(SetArguments { device, property, keyless }) => {
             let body = GivenIdentity {
                 properties: Some(property.clone()),
                 keyless: keyless.then_some(true),
@@ -155,11 +168,18 @@ fn put(
     (header, problem): Precondition,
     body: &GivenIdentity,
 ) -> Result<Received<DeviceIdentity>, Failure> {
-    let sent = Api::new(&device.api)?.send(Method::Put, &device.path(), &[(header, "*")], &json!(body).to_string());
-    let response = sent.map_err(|failure| match failure.messages() {
+    send(device, &[(header, "*")], body).map_err(|failure| match failure.messages() {
         [why] if why.starts_with("412") => Failure::new(format!("412: {} {problem}", printable(&device.id))),
         _ => failure,
-    })?;
+    })
+}
+
+fn send(
+    device: &DeviceArguments,
+    headers: &[(&str, &str)],
+    body: &GivenIdentity,
+) -> Result<Received<DeviceIdentity>, Failure> {
+    let response = Api::new(&device.api)?.send(Method::Put, &device.path(), headers, &json!(body).to_string())?;
     serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a device identity"))
 }
 

@@ -2,6 +2,7 @@
 
 use crate::management::arguments::ManagementArguments;
 use clap::Args;
+use rollcall_terminal::duration;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]
@@ -35,7 +36,8 @@ pub struct ApplyArguments {
     #[arg(long)]
     pub(super) without_passwords: bool,
     /// Wait this long for a cluster that is unreachable, unavailable or being upgraded.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long = "retry-for", value_name = "DURATION")]
+    #[arg(value_parser = duration::seconds::<u64>(0..=u64::MAX))]
     pub(super) wait: Option<u64>,
     #[command(flatten)]
     pub(super) api: ManagementArguments,

@@ -82,7 +82,7 @@ impl Client {
     }
 }
 
-/// Returns how long a failure of [`Api`] is retried without `--wait`, or `None` if it is permanent.
+/// Returns how long a failure of [`Api`] is retried without `--retry-for`, or `None` if it is permanent.
 fn retry_time(message: &str, has_responded: bool) -> Option<Duration> {
     let is_upgrading = message.contains("older release");
     match message.get(..3).and_then(|status| status.parse::<u16>().ok()) {

@@ -1,0 +1,68 @@
+//! The rules of the command line that clap cannot express: the default `list`, and aliases that imply a unit.
+
+pub(crate) mod help;
+#[cfg(test)]
+mod tests;
+
+use clap::{Arg, Command};
+use std::ffi::OsString;
+
+/// Nouns that can only be listed, and therefore have no subcommands.
+const LIST_ONLY: [&str; 7] = ["alarms", "audit", "listeners", "nodes", "rejections", "settings", "topics"];
+
+/// Flags of earlier releases that take a bare number: the commands, the old flag, the current flag and the unit.
+/// With a clap alias, `--timeout 5` would be valid too, and mean seconds or milliseconds depending on the command.
+const NUMERIC_FLAGS: [(&[&str], &str, &str, &str); 16] = [
+    (&["bench", "call", "status"], "--timeout-ms", "--timeout", "ms"),
+    (&["bench", "join", "leave", "pub", "sub"], "--timeout-s", "--timeout", "s"),
+    (&["apply"], "--wait", "--retry-for", "s"),
+    (&["import"], "--idle-s", "--idle", "s"),
+    (&["pub"], "--expiry-s", "--expiry", "s"),
+    (&["subscriptions"], "--min-delay-ms", "--min-delay", "ms"),
+    (&["trace"], "--seconds", "--duration", "s"),
+    (&["bench"], "--churn-s", "--churn", "s"),
+    (&["bench"], "--duration-s", "--duration", "s"),
+    (&["bench"], "--hold-s", "--hold", "s"),
+    (&["bench"], "--interval-ms", "--interval", "ms"),
+    (&["bench"], "--keep-alive", "--keep-alive", "s"),
+    (&["bench"], "--pause-ms", "--pause", "ms"),
+    (&["bench"], "--response-timeout-s", "--response-timeout", "s"),
+    (&["bench"], "--warm-up-ms", "--warm-up", "ms"),
+    (&["bench"], "--within-s", "--within", "s"),
+];
+
+/// Rewrites a command line, which starts with the program's name, to the form that `root` parses.
+pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
+    let word = |index: usize| words.get(index).map(|word| word.to_string_lossy().into_owned());
+    let (noun, next) = (word(1).unwrap_or_default(), word(2));
+    let list = root.find_subcommand(&noun).and_then(|command| command.find_subcommand("list"));
+    let lacks_subcommand = next.as_deref().is_none_or(|next| next.starts_with("--") && next != "--help");
+    if lacks_subcommand && list.is_some_and(|list| !list.get_arguments().any(Arg::is_required_set)) {
+        words.insert(2, "list".into());
+    } else if LIST_ONLY.contains(&noun.as_str()) && next.as_deref() == Some("list") {
+        words.remove(2);
+    }
+    replace_numeric_flags(&noun, &mut words);
+    words
+}
+
+/// Before `--`, a word that looks like a flag is one, because no option accepts a value with a leading hyphen.
+fn replace_numeric_flags(command: &str, words: &mut [OsString]) {
+    let mut words = words.iter_mut().take_while(|word| word.to_str() != Some("--"));
+    while let Some(word) = words.next() {
+        let text = word.to_string_lossy().into_owned();
+        let (flag, attached) = text.split_once('=').map_or((text.as_str(), None), |(flag, value)| (flag, Some(value)));
+        let found = NUMERIC_FLAGS.into_iter().find(|(commands, old, ..)| *old == flag && commands.contains(&command));
+        let Some((_, _, current, unit)) = found else { continue };
+        let with_unit = |value: &str| format!("{value}{}", if value.parse::<u64>().is_ok() { unit } else { "" });
+        if let Some(value) = attached {
+            *word = format!("{current}={}", with_unit(value)).into();
+        } else {
+            *word = current.into();
+            if let Some(value) = words.next() {
+                let duration = with_unit(&value.to_string_lossy());
+                *value = duration.into();
+            }
+        }
+    }
+}
