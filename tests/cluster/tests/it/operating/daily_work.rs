@@ -115,11 +115,42 @@ fn subscriptions_are_managed(cluster: &Cluster) {
     let _client = cluster.connect(0, "worker");
     stdout(command(cluster, 1, "subscriptions add worker $share/crew/jobs"));
     await_output(cluster, 2, "subscriptions list worker", "$share/crew/jobs");
+    await_output(cluster, 2, "subscriptions list", "worker");
     await_output(cluster, 2, "subscriptions groups --prefix crew", "worker");
     stdout(command(cluster, 1, "subscriptions add worker news/+"));
     await_output(cluster, 2, "topics --prefix news", "news/+");
     stdout(command(cluster, 1, "subscriptions remove worker news/+"));
     assert_eq!(json_lines(&stdout(command(cluster, 2, "subscriptions list worker --json"))).len(), 1);
+}
+
+fn nouns_share_their_verbs(cluster: &Cluster) {
+    let run = |line: &str| stdout(command(cluster, 0, line));
+    let file = NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    fs::write(path, r#"{"type": "http", "url": "http://127.0.0.1:9/", "enabled": false}"#).unwrap();
+    for (noun, first, second, shown) in [
+        ("users", "--new-password first", "--role viewer", "viewer"),
+        ("devices", "--property plant=north", "--property plant=south", "south"),
+        ("block-rules", "--client-id north", "--client-id south", "south"),
+        ("sinks", path, path, "127.0.0.1:9"),
+    ] {
+        run(&format!("{noun} set sample {first}"));
+        run(&format!("{noun} set sample {second}"));
+        await_output(cluster, 0, &format!("{noun} show sample"), shown);
+        await_output(cluster, 0, &format!("{noun} list"), "sample");
+    }
+    // The change of role has kept the password.
+    let as_viewer = command(cluster, 0, "users remove sample --user sample --password first");
+    assert_fails(as_viewer, "it is viewer, and this needs admin");
+
+    fs::write(path, "[sinks.sample]\ntype = 'http'\nurl = 'http://127.0.0.1:9/'\nenabled = false\ntimeout = '7s'")
+        .unwrap();
+    run(&format!("apply {path}"));
+    assert_eq!(json_lines(&run("sinks show sample --json"))[0]["timeout_ms"], 7000);
+    for noun in ["users", "devices", "block-rules", "sinks"] {
+        run(&format!("{noun} remove sample"));
+        assert_fails(command(cluster, 0, &format!("{noun} show sample")), "404");
+    }
 }
 
 fn five_broken_devices_are_diagnosed(cluster: &Cluster) {
@@ -341,5 +372,6 @@ fn daily_work_needs_only_the_command_line() {
     each_command_needs_only_its_scope(&cluster);
     a_wrong_port_names_the_right_one(&cluster);
     a_context_replaces_the_flags(&cluster);
+    nouns_share_their_verbs(&cluster);
     a_node_that_is_down_is_named_as_missing(&mut cluster);
 }

@@ -1,6 +1,6 @@
 //! Reads the files of an `apply`, and the secrets that they refer to.
 
-use super::{arguments::ApplyArguments, diff};
+use super::{arguments::ApplyArguments, diff, durations};
 use rollcall_manifest::{Input, SecretSource};
 use rollcall_terminal::failure::Failure;
 use rollcall_text_files::{decode_text, read_secret_file};
@@ -21,6 +21,7 @@ pub(super) fn read(arguments: &ApplyArguments) -> Result<(Input, Vec<String>), F
         let added = input.add_file(&path.display().to_string(), &text, &|source| read_secret(folder, source));
         errors.extend(added.err().unwrap_or_default());
     }
+    errors.extend(durations::convert(&mut input));
     warnings.extend(input.warnings());
     if let Some(path) = &arguments.passwords {
         match input.add_passwords(&read_text(path)?) {
