@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod alert_webhooks;
 mod audit;
 mod authenticators;
 mod backup;
@@ -52,6 +53,7 @@ mod topic_counters;
 mod users;
 mod weak_passwords;
 
+pub use alert_webhooks::*;
 pub use audit::*;
 pub use authenticators::*;
 pub use backup::*;

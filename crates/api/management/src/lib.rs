@@ -7,6 +7,7 @@
 
 mod access;
 mod alarms;
+mod alert_webhooks;
 mod backup;
 mod call;
 mod caller;

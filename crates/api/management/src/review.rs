@@ -41,6 +41,10 @@ impl<'a> Review<'a> {
         Review { is_dry_run: true, ..Review::new(worker) }
     }
 
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.is_dry_run
+    }
+
     pub(crate) fn findings(&self) -> &[ChangeFinding] {
         self.report.get().map_or(&[], |report| &report.findings)
     }

@@ -214,7 +214,7 @@ impl<'a> ResourceOperations<'a> {
         self.submit(only_if, ManagedChange::DeleteResource(self.key(name))).await
     }
 
-    async fn submit(&self, only_if: Condition, change: ManagedChange) -> Result<(), ResourceError> {
+    pub(crate) async fn submit(&self, only_if: Condition, change: ManagedChange) -> Result<(), ResourceError> {
         // A leader of an earlier release cannot decode the change, so the request would time out instead of failing.
         self.require_format(change.format_version())?;
         let (requested_by, source) = (self.caller.username.clone(), self.source.to_owned());
@@ -293,7 +293,7 @@ impl<'a> ResourceOperations<'a> {
 }
 
 /// Returns the condition that a resource still has this tag, or still does not exist.
-fn unchanged(tag: Option<u64>) -> Condition {
+pub(crate) fn unchanged(tag: Option<u64>) -> Condition {
     tag.map_or(Condition::Absent, |tag| Condition::Tagged(vec![tag]))
 }
 

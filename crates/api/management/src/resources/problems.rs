@@ -17,9 +17,9 @@ pub(crate) const CHANGE_PENDING: Problem = Problem::unavailable(
     "an earlier change of this sink is still in progress, which takes longer after a node has failed; this change was \
      not applied, so retry it",
 );
-const UNKNOWN_RESOURCE: Problem =
+pub(crate) const UNKNOWN_RESOURCE: Problem =
     Problem::new(StatusCode::NOT_FOUND, "unknown_resource", "there is no resource with this name");
-const RESOURCE_IN_USE: Problem =
+pub(crate) const RESOURCE_IN_USE: Problem =
     Problem::new(StatusCode::CONFLICT, "resource_in_use", "another resource uses this one");
 const USED_RESOURCE_MISSING: Problem =
     Problem::new(StatusCode::CONFLICT, "used_resource_missing", "this resource uses one that does not exist");

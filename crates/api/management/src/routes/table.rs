@@ -13,7 +13,7 @@ use crate::{
         audit, authenticators, block_rules, certificate_authorities, certificates, explain, login_refresh, policies,
         policy_changes, policy_import, revocation_lists, tokens, user_deletion, user_import, user_list, users,
     },
-    alarms, backup, clients, cluster, diagnostics, fleets, identities,
+    alarms, alert_webhooks, backup, clients, cluster, diagnostics, fleets, identities,
     integration::{blocking, connection_test, history, resync, rules, source_dead_letters, status, trace},
     kicks, log_level, manifests, members,
     messaging::{device_call, interests, messages, retained, sessions, subscriptions, topic_counters, will},
@@ -173,6 +173,9 @@ route_table! {
     POST   "fleets/{name}/retire" Operator () => fleets::retire::post(call, request, &first).await;
     GET    "fleets/{name}/history" Viewer (Status, Read) [Fleets] => statistics::fleet_history(call, &first).await;
     GET    "alerts" Viewer (Status, Read) [Fleets] => fleets::queries::alerts(call).await;
+    GET    "alert-webhooks" Viewer (Read) => alert_webhooks::list(call);
+    PUT    "alert-rules/{name}/setup" Admin () [Conditional, DryRun] => alert_webhooks::set_up(call, request, &first).await;
+    POST   "alert-rules/{name}/test" Admin () => alert_webhooks::send_test(call, &first).await;
 
     // Monitoring
     GET    "alarms" Viewer (Read) => alarms::list(call).await;
@@ -204,6 +207,11 @@ pub(crate) fn resource_routes(kind: &'static DynResourceKind) -> [Route; 4] {
         flags,
         handler: Box::new(move |call, request, [name, _]| {
             Box::pin(async move {
+                let deletes_alert_rule = kind.path == AlertRuleKind::PATH && *request.method() == Method::DELETE;
+                if deletes_alert_rule && alert_webhooks::has_parts(call, &name)? {
+                    let response = alert_webhooks::delete_with_rule(call, request, &name).await;
+                    return response.finish(request).await;
+                }
                 let name = (!name.is_empty()).then_some(name.as_str());
                 let response = resources::respond(call, request, kind, name).await;
                 response.finish(request).await

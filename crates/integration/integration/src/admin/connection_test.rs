@@ -2,7 +2,10 @@
 
 use crate::{Integration, findings::Finding, group_spools::GroupSpools};
 use rollcall_connectors::{Context, mqtt::Client, postgres::unused_outputs};
-use rollcall_resources::integration::{ConnectorError, ConnectorSettings, NamedOutputs, SinkTarget, SourceTarget};
+use rollcall_resources::integration::{
+    CompiledSink, ConnectorError, ConnectorSettings, NamedOutputs, RecordOutcome, SinkRecord, SinkTarget, SourceTarget,
+};
+use rollcall_types::Record;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
@@ -53,10 +56,42 @@ pub(super) async fn run(
             Some((_, client)) => client.check_exact_id().await.map(|()| Vec::new()),
         }
     };
-    timeout(TEST_TIMEOUT, check).await.unwrap_or_else(|_| {
-        let seconds = TEST_TIMEOUT.as_secs();
-        Err(ConnectorError::new(format!("no response within {seconds} s. Check the address and the TLS settings")))
-    })
+    timeout(TEST_TIMEOUT, check).await.unwrap_or_else(|_| Err(timed_out()))
+}
+
+fn timed_out() -> ConnectorError {
+    let seconds = TEST_TIMEOUT.as_secs();
+    ConnectorError::new(format!("no response within {seconds} s. Check the address and the TLS settings"))
+}
+
+pub(super) async fn send(
+    node: &Integration,
+    name: &str,
+    sink: &CompiledSink,
+    record: Record,
+) -> Result<(), ConnectorError> {
+    let SinkTarget::Http(target) = &sink.target else { return Err(ConnectorError::new("this is not an HTTP sink")) };
+    let request = sink.render_request(&record).map_err(ConnectorError::new)?;
+    let (topic, key, record) = sink.render(record).map_err(ConnectorError::new)?;
+    let batch = [SinkRecord {
+        // A stream of its own, so that the receiver does not drop the record as a duplicate.
+        stream: format!("test-{}", record.id).into(),
+        sequence: 0,
+        via: format!("{}/{name}", node.config.cluster_id).into(),
+        topic,
+        key,
+        record,
+        request,
+        may_report_disconnect: false,
+        received_at: Instant::now().into_std(),
+    }];
+    let mut connector = rollcall_connectors::http::sink(target, context(node, name));
+    let mut outcome = timeout(TEST_TIMEOUT, connector.send(&batch)).await.map_err(|_| timed_out())?;
+    match outcome.records.pop() {
+        Some(RecordOutcome::Delivered) => Ok(()),
+        Some(RecordOutcome::Rejected(reason) | RecordOutcome::Refused(reason)) => Err(ConnectorError::new(reason)),
+        _ => Err(outcome.error.unwrap_or_else(timed_out)),
+    }
 }
 
 /// Returns what a PostgreSQL sink would discard of the stored rules' outputs, or else what it has just discarded.

@@ -16,9 +16,9 @@ use rollcall_inbox::SpoolId;
 use rollcall_resources::{
     HistoryKind, ResourceKind as _, SinkKind, SourceKind,
     integration::{
-        BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings,
-        DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, Page, SinkStatus,
-        SourceDeadLetter, SourceStatus,
+        BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, CompiledSink, ConnectionHistory, ConnectorError,
+        ConnectorSettings, DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, Page,
+        SinkStatus, SourceDeadLetter, SourceStatus,
     },
 };
 use rollcall_types::{ClientId, Record};
@@ -52,6 +52,16 @@ impl IntegrationAdmin for Integration {
     ) -> Result<Result<Vec<String>, ConnectorError>, IntegrationError> {
         let _permit = self.connection_tests.try_acquire().map_err(|_| IntegrationError::TooManyTests)?;
         Ok(connection_test::run(self, name, settings).await)
+    }
+
+    async fn send_test_record(
+        &self,
+        name: &str,
+        sink: &CompiledSink,
+        record: Record,
+    ) -> Result<Result<(), ConnectorError>, IntegrationError> {
+        let _permit = self.connection_tests.try_acquire().map_err(|_| IntegrationError::TooManyTests)?;
+        Ok(connection_test::send(self, name, sink, record).await)
     }
 
     async fn blocking_records(&self, sink: &str) -> Result<Vec<BlockingRecord>, IntegrationError> {

@@ -181,6 +181,14 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
         settings: ConnectorSettings,
     ) -> Result<Result<Vec<String>, ConnectorError>, IntegrationError>;
 
+    /// Sends one record from this node, without a spool or a retry. Only for HTTP sinks.
+    async fn send_test_record(
+        &self,
+        name: &str,
+        sink: &CompiledSink,
+        record: Record,
+    ) -> Result<Result<(), ConnectorError>, IntegrationError>;
+
     async fn blocking_records(&self, sink: &str) -> Result<Vec<BlockingRecord>, IntegrationError>;
 
     /// Moves a record to the dead letters, if it is still the oldest pending record of its group.

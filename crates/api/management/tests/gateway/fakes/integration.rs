@@ -6,9 +6,9 @@ use rollcall_contracts::{
 };
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_resources::integration::{
-    BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings,
-    DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page,
-    SinkStatus, SourceDeadLetter, SourceStatus,
+    BlockingRecord, ClearedDeadLetters, ClusterRuleCounts, CompiledSink, ConnectionHistory, ConnectorError,
+    ConnectorSettings, DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces,
+    NodeTrace, Page, SinkStatus, SourceDeadLetter, SourceStatus,
 };
 use rollcall_types::{ClientId, MessageId, NodeId, PartitionId, Record};
 
@@ -33,6 +33,15 @@ impl IntegrationAdmin for Unconfigured {
         _: &str,
         _: ConnectorSettings,
     ) -> Result<Result<Vec<String>, ConnectorError>, IntegrationError> {
+        Ok(Err(ConnectorError::new("connection refused")))
+    }
+
+    async fn send_test_record(
+        &self,
+        _: &str,
+        _: &CompiledSink,
+        _: Record,
+    ) -> Result<Result<(), ConnectorError>, IntegrationError> {
         Ok(Err(ConnectorError::new("connection refused")))
     }
 

@@ -79,6 +79,8 @@ PUT block-rules/{name} b put_block_rule {"kind":"username","include":"x"}
 DELETE block-rules/{name} b delete_block_rule null
 POST manifest/settings - change_resources $manifest
 POST fleets/{name}/retire trucks retire_devices {"client_ids":["truck-1"]}
+PUT alert-rules/{name}/setup down change_resources {"rule":{"fleet":"trucks","kind":"offline","for_s":600},"webhook":{"url":"http://$http/"}}
+POST alert-rules/{name}/test down test_connection null
 PUT sinks/{name} out put_resource {"type":"http","url":"http://$http/"}
 POST sinks/{name}/test out test_connection {"type":"http","url":"http://$http/"}
 POST sinks/{name}/resync out resync_sink {}

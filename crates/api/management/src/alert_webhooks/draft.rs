@@ -1,0 +1,138 @@
+//! Collects the changes of an alert rule, its fleet and its webhook, and commits them in one log entry.
+
+use super::parts;
+use crate::{
+    call::Call,
+    resources::{
+        operations::{ResourceError, ResourceOperations, unchanged},
+        problems::{DetailedProblem, RESOURCE_IN_USE},
+    },
+};
+use rollcall_api_model::GivenWebhook;
+use rollcall_cluster::{
+    ClusterRefusal, Condition, ManagedChange, ResourceBatch, ResourceChange, ResourceKey, ResourcePut, Resources,
+};
+use rollcall_contracts::Role;
+use rollcall_http_gateway::error_response::Problem;
+use rollcall_resources::{
+    AlertRuleKind, DynResourceKind, FleetKind, ResourceKind, ResourceWarning, RuleKind, SinkKind,
+};
+use rollcall_types::ClusterTime;
+use serde_json::Value;
+
+pub(super) struct Draft<'a> {
+    call: &'a Call<'a>,
+    /// The name of the alert rule.
+    name: &'a str,
+    before: Resources,
+    pub(super) after: Resources,
+    pub(super) warnings: Vec<ResourceWarning>,
+    changes: Vec<(Condition, ResourceChange)>,
+}
+
+fn refused<K: ResourceKind>(name: &str, refusal: ClusterRefusal) -> DetailedProblem {
+    DetailedProblem::of(ResourceError::Refused(refusal), &DynResourceKind::of::<K>(), name)
+}
+
+impl<'a> Draft<'a> {
+    /// Fails unless the alert rule meets the condition.
+    pub(super) async fn new(call: &'a Call<'_>, name: &'a str, only_if: &Condition) -> Result<Self, Problem> {
+        call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
+        let before = call.read_state(|state| state.resources().clone())?;
+        if !only_if.is_met_by(before.get(&ResourceKey::new(AlertRuleKind::PATH, name)).map(|stored| stored.tag)) {
+            return Err(Problem::PRECONDITION_FAILED);
+        }
+        Ok(Draft { call, name, after: before.clone(), before, warnings: Vec::new(), changes: Vec::new() })
+    }
+
+    fn push(&mut self, key: &ResourceKey, change: ResourceChange) {
+        self.after.apply(change.clone(), ClusterTime(0));
+        self.changes.push((unchanged(self.before.get(key).map(|stored| stored.tag)), change));
+    }
+
+    /// Returns true if the resource changes. Limits and references are checked here, before a test is sent.
+    pub(super) fn put<K: ResourceKind>(&mut self, name: &str, body: Value) -> Result<bool, DetailedProblem> {
+        let (kind, key) = (DynResourceKind::of::<K>(), ResourceKey::new(K::PATH, name));
+        let preview = ResourceOperations::new(self.call, &kind).preview_put(name, body);
+        let (content, warning) = preview.map_err(|error| DetailedProblem::of(error, &kind, name))?;
+        if let Some(missing) = content.uses.iter().find(|used| self.after.get(used).is_none()) {
+            return Err(refused::<K>(name, ClusterRefusal::UsedResourceMissing { key: missing.clone() }));
+        }
+        let stored = self.before.get(&key).map(|stored| &stored.content);
+        if stored.is_none() && self.before.count(K::PATH) >= K::COUNT_MAX as usize {
+            return Err(refused::<K>(name, ClusterRefusal::TooMany { limit: K::COUNT_MAX }));
+        }
+        let is_changed = stored != Some(&content);
+        self.warnings.extend(warning);
+        self.push(&key, ResourceChange::Put(ResourcePut { key: key.clone(), content, count_max: K::COUNT_MAX }));
+        Ok(is_changed)
+    }
+
+    /// Never changes a fleet, because other alert rules and the access of tokens may depend on it.
+    pub(super) fn create_fleet(&mut self, name: &str, mut body: Value) -> Result<(), DetailedProblem> {
+        let stored = self.before.get(&ResourceKey::new(FleetKind::PATH, name));
+        let stored: Option<Value> = stored.and_then(|stored| serde_json::from_str(&stored.content.body.0).ok());
+        if let Some((stored, fields)) = stored.as_ref().zip(body.as_object_mut()) {
+            fields.insert("remark".to_owned(), stored["remark"].clone());
+        }
+        if self.put::<FleetKind>(name, body)? && stored.is_some() {
+            let detail = format!(
+                "fleet {name:?} already exists with other patterns or properties; omit them to use it as it is, or \
+                 change the fleet first"
+            );
+            return Err(DetailedProblem::new(RESOURCE_IN_USE, detail));
+        }
+        Ok(())
+    }
+
+    /// Returns true if the sink changes. An existing rule is kept, because its user may have edited the statement.
+    pub(super) fn put_webhook(&mut self, webhook: &GivenWebhook) -> Result<bool, DetailedProblem> {
+        let (name, [sink, rule]) = (self.name, parts::keys(self.name));
+        for key in [&sink, &rule] {
+            if self.before.get(key).is_some() && !parts::is_part(&self.before, key) {
+                let detail = format!("{key} already exists and is not a webhook; give the alert rule another name");
+                return Err(DetailedProblem::new(RESOURCE_IN_USE, detail));
+            }
+        }
+        let kind = DynResourceKind::of::<SinkKind>();
+        let stored = self.before.get(&sink).map(|stored| kind.public_fields(&stored.content.body, Role::Admin));
+        let is_changed = self.put::<SinkKind>(name, parts::sink(stored.unwrap_or_default(), webhook))?;
+        if self.before.get(&rule).is_none() {
+            self.put::<RuleKind>(name, parts::rule(name))?;
+        }
+        Ok(is_changed)
+    }
+
+    pub(super) fn delete(&mut self, key: &ResourceKey) {
+        self.push(key, ResourceChange::Delete(key.clone()));
+    }
+
+    /// Keeps the sink if another rule uses it.
+    pub(super) fn delete_webhook(&mut self) {
+        for key in parts::keys(self.name).iter().rev() {
+            let is_used = self.after.iter().any(|(_, stored)| stored.content.uses.contains(key));
+            if parts::is_part(&self.before, key) && !is_used {
+                self.delete(key);
+            }
+        }
+    }
+
+    pub(super) async fn commit(self) -> Result<(), DetailedProblem> {
+        let Draft { call, name, before, after, changes, .. } = self;
+        let kind = DynResourceKind::of::<AlertRuleKind>();
+        let operations = ResourceOperations::new(call, &kind);
+        let change = ManagedChange::ChangeResources(ResourceBatch(changes));
+        let result = call.in_runtime(operations.submit(Condition::Always, change)).await;
+        result.map_err(|error| match error {
+            ResourceError::Refused(ClusterRefusal::ConditionFailed) => {
+                DetailedProblem::of(ResourceError::Contended, &kind, name)
+            }
+            other => DetailedProblem::of(other, &kind, name),
+        })?;
+        let [sink, _] = parts::keys(name);
+        if before.get(&sink).is_some() && after.get(&sink).is_none() {
+            call.in_runtime(call.deps.integration.wait_until_removed(SinkKind::PATH, name)).await;
+        }
+        Ok(())
+    }
+}
