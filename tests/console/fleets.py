@@ -1,7 +1,13 @@
 """A fleet in the console, from its creation to its deletion."""
 
+from typing import TYPE_CHECKING
+
+import webhook
 from devices import Device
 from waiting import awaited
+
+if TYPE_CHECKING:
+    from console_test import Context
 
 ODD_ID = "pump-<img src=x>/%2F #?é"
 
@@ -65,4 +71,26 @@ def retires_a_device(t):
         pump.disconnect()
 
 
-ALL = (creates_a_fleet, mutes_an_alert, retires_a_device)
+def sends_alerts_to_a_webhook(t: "Context") -> None:
+    browser = t.browser
+    browser.go("alerts")
+    browser.click("Create alert rule")
+    with webhook.serve() as url:
+        browser.fill("dialog", name="valve-down", fleet="", new_fleet="valves", client_ids="valve-*")
+        browser.fill("dialog", url=url, headers="Bearer secret")
+        browser.click("Save", "dialog")
+        browser.shows("dialog", "Write each header as")
+        browser.submit("Save", headers="Authorization: Bearer secret")
+        browser.shows("body", "Its webhook accepted a test notification")
+        assert t.call("GET", "alert-webhooks")["webhooks"] == [{"rule": "valve-down", "url": url}]
+        browser.go("fleets/valves")
+        browser.click("Test the webhook of valve-down")
+        browser.shows("body", "The webhook accepted a test notification")
+        t.checks.view("fleet-webhook")
+        for what in "alert rule valve-down", "fleet":
+            browser.click(f"Delete {what}")
+            browser.submit("Delete")
+    assert all(sink["name"] != "valve-down" for sink in t.call("GET", "sinks")["items"])
+
+
+ALL = (creates_a_fleet, mutes_an_alert, retires_a_device, sends_alerts_to_a_webhook)

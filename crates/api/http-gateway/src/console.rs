@@ -119,6 +119,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/fleets/fleet_form.js" SCRIPT,
     "views/fleets/list.js" SCRIPT,
     "views/fleets/mutes.js" SCRIPT,
+    "views/fleets/rule_form.js" SCRIPT,
     "views/fleets/rules.js" SCRIPT,
     "views/integration/blocking_records.js" SCRIPT,
     "views/integration/connection_test.js" SCRIPT,

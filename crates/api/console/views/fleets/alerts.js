@@ -9,6 +9,7 @@ import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
 import { fleetLink } from "./list.js";
 import { Mutes, mute } from "./mutes.js";
+import { editAlertRule } from "./rule_form.js";
 
 /** @type {import("../../ui/table.js").Column<Api.Alert>[]} */
 const COLUMNS = [
@@ -45,7 +46,8 @@ export function Alerts({ params }) {
     { name: "muted", label: "Muted", type: "select", options: [["", "Include"], ["false", "Hide"], ["true", "Only muted"]] },
   ];
   return html`
-    <${Page} title="Alerts" intro="The open alerts about devices. Their rules are on each fleet's page.">
+    <${Page} title="Alerts" intro="The open alerts about devices. Their rules are on each fleet's page."
+      actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => editAlertRule()}>Create alert rule<//>`}>
       <${Card} id="alerts">
         <${Filters} fields=${fields} params=${params} />
         ${pagedTable(pages, { ...alertTable(), noun: "alert" })}
