@@ -135,6 +135,8 @@ const IN_VAIN: &[&str] = &[
     "alerts list --url http://NOBODY",
     "alerts rules --url http://NOBODY",
     "alerts set a --fleet b --offline-for 1s --url http://NOBODY",
+    "alerts show a --url http://NOBODY",
+    "alerts test a --url http://NOBODY",
     "alerts remove a --url http://NOBODY",
     "alerts mute a --fleet b --url http://NOBODY",
     "alerts mutes --url http://NOBODY",

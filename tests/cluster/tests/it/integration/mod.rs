@@ -1,5 +1,6 @@
 //! Rules, sinks, sources and the history.
 
+mod alert_webhooks;
 mod alerts;
 mod bridge;
 mod conformance;

@@ -1,6 +1,10 @@
 //! Implements `rollcall alerts`, which lists open alerts and manages their rules and mutes.
 
-use super::definition::{MUTES, NameArguments, RULES, text};
+use super::{
+    definition::{MUTES, NameArguments, RULES, text},
+    selector::SelectorArguments,
+    webhook::{self, WebhookArguments},
+};
 use crate::{
     management::{
         Api,
@@ -12,8 +16,8 @@ use crate::{
     utc::utc,
 };
 use clap::{ArgGroup, Args, Subcommand};
-use rollcall_api_model::{Alert, AlertPage};
-use rollcall_terminal::failure::Failure;
+use rollcall_api_model::{Alert, AlertPage, AlertWebhooks};
+use rollcall_terminal::{failure::Failure, output};
 use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
@@ -31,9 +35,13 @@ enum AlertsCommand {
     List(FilterArguments),
     /// List the alert rules, with the number of their open alerts.
     Rules(ListArguments),
-    /// Create or replace an alert rule. Durations are written as `90s`, `10m`, `6h` or `2d`.
+    /// Show an alert rule and its webhook.
+    Show(NameArguments),
+    /// Create or replace an alert rule, optionally with a webhook. Durations are written as `90s`, `10m`, `6h` or `2d`.
     Set(Change<RuleArguments>),
-    /// Remove an alert rule, and clear its alerts.
+    /// Send a test notification to the webhook of an alert rule. Exits with 1 if it fails.
+    Test(NameArguments),
+    /// Remove an alert rule and its webhook, and clear its alerts.
     Remove(Change<NameArguments>),
     /// Create or replace a mute. Muted alerts are listed, but not raised as events.
     Mute(Change<MuteArguments>),
@@ -64,9 +72,11 @@ struct FilterArguments {
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("kind").required(true)))]
 struct RuleArguments {
-    /// The fleet to watch.
+    /// The fleet to watch. With `--client-id`, `--username` or `--property`, it is created if it does not exist.
     #[arg(long, value_name = "NAME")]
     fleet: String,
+    #[command(flatten)]
+    selector: SelectorArguments,
     /// Alert when a device has been offline for this long.
     #[arg(long, value_name = "DURATION", group = "kind", value_parser = parse_seconds)]
     offline_for: Option<u32>,
@@ -90,6 +100,8 @@ struct RuleArguments {
     /// Emit one event when the first device alerts and one when the last recovers, instead of events for each device.
     #[arg(long, conflicts_with = "online_below")]
     group: bool,
+    #[command(flatten)]
+    destination: WebhookArguments,
     #[command(flatten)]
     rule: NameArguments,
 }
@@ -123,7 +135,9 @@ pub fn run(arguments: &AlertsArguments) -> Result<(), Failure> {
         None => list(&arguments.filter),
         Some(AlertsCommand::List(filter)) => list(filter),
         Some(AlertsCommand::Rules(arguments)) => rules(&arguments.api),
-        Some(AlertsCommand::Set(Change { of, dry_run })) => RULES.put(&of.rule, of.body(), *dry_run),
+        Some(AlertsCommand::Set(Change { of, dry_run })) => set(of, *dry_run),
+        Some(AlertsCommand::Show(rule)) => show(rule),
+        Some(AlertsCommand::Test(rule)) => webhook::send_test(rule),
         Some(AlertsCommand::Remove(rule)) => RULES.remove(rule),
         Some(AlertsCommand::Mute(Change { of, dry_run })) => MUTES.put(&of.mute, of.body(), *dry_run),
         Some(AlertsCommand::Mutes(arguments)) => {
@@ -160,6 +174,29 @@ fn rules(arguments: &ManagementArguments) -> Result<(), Failure> {
         let (open, muted) = totals.map(|totals| (totals.open, totals.muted)).unzip();
         vec![name, text(&rule["fleet"]), condition(rule), optional(open), optional(muted)]
     })
+}
+
+fn set(arguments: &RuleArguments, dry_run: bool) -> Result<(), Failure> {
+    match arguments.destination.setup(arguments.body(), arguments.selector.body()?)? {
+        Some(setup) => webhook::set_up(&arguments.rule, setup, dry_run),
+        None => RULES.put(&arguments.rule, arguments.body(), dry_run),
+    }
+}
+
+fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
+    let node = Api::new(api)?;
+    let mut rule = Value::Object(node.read(&RULES.path_of(name))?);
+    // An older node has no such list, and a token that is limited to fleets cannot read it.
+    if let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") {
+        rule["webhook"] = json!(webhooks.iter().find(|one| one.rule == *name).map(|one| &one.url));
+    }
+    if api.json {
+        return output::json(rule);
+    }
+    let mut rows = vec![cells(&[&"name", name]), cells(&[&"fleet", &text(&rule["fleet"])])];
+    rows.push(cells(&[&"condition", &condition(&rule)]));
+    rows.extend(rule.get("webhook").map(|url| cells(&[&"webhook", &optional(url.as_str())])));
+    output::print(output::table(&["", ""], &rows, &mut Vec::new(), false))
 }
 
 fn condition(rule: &Value) -> String {

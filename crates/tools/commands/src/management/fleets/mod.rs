@@ -2,6 +2,8 @@
 
 pub mod alerts;
 mod definition;
+mod selector;
+mod webhook;
 
 use super::{
     Api, Method,
@@ -18,7 +20,8 @@ use rollcall_api_model::{
     FleetCountList, FleetCounts, FleetDevice, FleetDevicePage, GivenRetirement, Resource, RetiredDevices,
 };
 use rollcall_terminal::{failure::Failure, output};
-use serde_json::{Map, json};
+use selector::SelectorArguments;
+use serde_json::json;
 use std::time::Duration;
 
 const COUNTS_HEADER: [&str; 8] =
@@ -57,17 +60,10 @@ enum FleetsCommand {
 }
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("selector").required(true).multiple(true)))]
+#[command(group(ArgGroup::new("selector").args(["client_id", "username", "property"]).required(true).multiple(true)))]
 struct SetArguments {
-    /// Select client ids that match this pattern, with `*` and `?`; can be repeated.
-    #[arg(long, value_name = "PATTERN", group = "selector")]
-    client_id: Vec<String>,
-    /// Select the clients of users that match this pattern; can be repeated.
-    #[arg(long, value_name = "PATTERN", group = "selector")]
-    username: Vec<String>,
-    /// Select device identities with this property; can be repeated.
-    #[arg(long, value_name = "NAME=VALUE", group = "selector", value_parser = parse_property)]
-    property: Vec<(String, String)>,
+    #[command(flatten)]
+    selector: SelectorArguments,
     /// A note for other operators.
     #[arg(long, value_name = "TEXT")]
     remark: Option<String>,
@@ -112,10 +108,6 @@ struct RetireArguments {
     /// Retire all devices that have been offline for at least this long, such as `30d`.
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds, conflicts_with = "ids")]
     offline_for: Option<u32>,
-}
-
-fn parse_property(pair: &str) -> Result<(String, String), &'static str> {
-    pair.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
 }
 
 pub fn run(arguments: &FleetsArguments) -> Result<(), Failure> {
@@ -174,18 +166,10 @@ fn show(fleet: &NameArguments) -> Result<(), Failure> {
 }
 
 fn set(change: &Change<SetArguments>) -> Result<(), Failure> {
-    let SetArguments { client_id, username, property, remark, fleet } = &change.of;
-    let mut properties = Map::new();
-    for (name, value) in property {
-        if properties.insert(name.clone(), json!(value)).is_some() {
-            return Err(Failure::new(format!("property {name:?} is given twice; create one fleet for each value")));
-        }
-    }
-    FLEETS.put(
-        fleet,
-        json!({"client_ids": client_id, "usernames": username, "properties": properties, "remark": remark}),
-        change.dry_run,
-    )
+    let SetArguments { selector, remark, fleet } = &change.of;
+    let mut body = selector.body()?.unwrap_or_default();
+    body["remark"] = json!(remark);
+    FLEETS.put(fleet, body, change.dry_run)
 }
 
 fn device_listing(path: &str) -> Listing<'_, FleetDevicePage> {

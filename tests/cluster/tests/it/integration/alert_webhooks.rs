@@ -1,0 +1,57 @@
+//! One command sends the alerts of a new fleet to a webhook, and changes either everything or nothing.
+
+use super::{get, http_target, put, take};
+use crate::common::{cli, outcome};
+use rollcall_test_cluster::{Cluster, Options, config::ADMIN, formats::await_format_8};
+use serde_json::{Value, json};
+
+#[test]
+fn one_command_sends_offline_alerts_to_a_webhook() {
+    let (cluster, target) = (Cluster::start(Options::beside_others()), http_target());
+    await_format_8(&cluster);
+    target.respond_with(|request| Some(if request.headers.contains_key("x-key") { 200 } else { 401 }));
+    let run = |line: &str, code: i32, expected: &str| {
+        let words: Vec<&str> = ["alerts"].into_iter().chain(line.split(' ')).collect();
+        let (exit, text) = outcome(cli(&cluster, (0, ADMIN), &words).output());
+        assert!(exit == Some(code) && text.contains(expected), "{line}: {text}");
+    };
+    let count = |kind: &str| get(&cluster, 0, kind)["items"].as_array().unwrap().len();
+    let counts = || ["fleets", "alert-rules", "sinks", "rules"].map(count);
+    let received = |count: usize| -> Vec<Value> {
+        let requests = take(&target, count);
+        requests.iter().map(|one| serde_json::from_slice::<Value>(&one.body).unwrap()["text"].take()).collect()
+    };
+    let set = format!("set down --fleet trucks --client-id truck-* --offline-for 1s --webhook {}", target.url());
+    cluster.connect(1, "truck-1").disconnect().unwrap();
+
+    run(&set, 1, "401 Unauthorized");
+    run(&set.replace("http:", "ftp:"), 1, "url");
+    run(&format!("{set} --header X-Key:hidden --dry-run"), 0, "nothing was changed");
+    assert_eq!(counts(), [0; 4]);
+
+    run(&format!("{set} --header X-Key:hidden"), 0, "accepted a test notification");
+    assert_eq!(received(2), ["Test of alert rule down", "truck-1: offline for 1 s"]);
+    assert!(!get(&cluster, 0, "sinks/down").to_string().contains("hidden"));
+    // A repetition keeps the header and the open alert, and sends no test.
+    run(&set, 0, "is stored\n");
+    let _truck = cluster.connect(2, "truck-1");
+    assert_eq!(received(1), ["Cleared (resolved): truck-1: offline for 1 s"]);
+    run(&set.replace("truck-*", "van-*"), 1, "already exists");
+    run("set down --fleet trucks --offline-for 1h", 0, "is stored");
+    run("show down", 0, &target.url());
+    run("test down", 0, "accepted");
+    assert_eq!(received(1), ["Test of alert rule down"]);
+
+    run("set down --fleet trucks --offline-for 1h --no-webhook", 0, "is stored");
+    run("test down", 1, "404");
+    run(&format!("{set} --no-test"), 0, "is stored\n");
+    run("remove down", 0, "is removed");
+    assert_eq!(counts(), [1, 0, 0, 0]);
+
+    // A user's own sink is neither replaced nor deleted.
+    put(&cluster, "sinks/down", &json!({"type": "http", "url": target.url()}));
+    run(&set, 1, "is not a webhook");
+    run("set down --fleet trucks --offline-for 1h", 0, "is stored");
+    run("remove down", 0, "is removed");
+    assert_eq!(counts(), [1, 0, 1, 0]);
+}
