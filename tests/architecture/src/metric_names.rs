@@ -10,6 +10,22 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Where the table stands, from the root.
 pub const PAGE: &str = "docs/reference/metrics.md";
 
+/// The metrics that most users need. The page lists them first.
+pub const ESSENTIAL: [&str; 12] = [
+    "rollcall_alarms",
+    "rollcall_backup_age_seconds",
+    "rollcall_connects_total",
+    "rollcall_disconnects_total",
+    "rollcall_members",
+    "rollcall_messages_lost_total",
+    "rollcall_messages_received_total",
+    "rollcall_messages_sent_total",
+    "rollcall_sessions_online",
+    "rollcall_sink_lag_seconds",
+    "rollcall_status_queries_total",
+    "rollcall_storage_sync_seconds",
+];
+
 const HEADER: &str = "| name | kind | labels | description |\n|---|---|---|---|\n";
 const PREFIX: &str = "rollcall_";
 /// Stands for values that the code makes.
@@ -149,11 +165,11 @@ fn cell(meaning: &str) -> String {
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-/// The page as it must be: what stands before the table as it was, then a row for each metric.
+/// Returns the page with its introduction unchanged, followed by the essential metrics and then the others.
 #[must_use]
 pub fn rendered(page: &str, metrics: &BTreeMap<String, Metric>) -> String {
     let introduction = page.split_once("| name |").map_or(page, |(introduction, _)| introduction);
-    let mut text = format!("{}\n\n{HEADER}", introduction.trim_end());
+    let (mut essential, mut others) = (String::new(), String::new());
     for (name, metric) in metrics {
         let label = |(label, values): (&String, &BTreeSet<String>)| {
             let known: Vec<String> =
@@ -163,9 +179,10 @@ pub fn rendered(page: &str, metrics: &BTreeMap<String, Metric>) -> String {
         };
         let labels: Vec<String> = metric.labels.iter().map(label).collect();
         let (kind, labels, meaning) = (&metric.kind, labels.join("; "), cell(&metric.meaning));
-        text.push_str(&format!("| `{name}` | {kind} | {labels} | {meaning} |\n"));
+        let rows = if ESSENTIAL.contains(&name.as_str()) { &mut essential } else { &mut others };
+        rows.push_str(&format!("| `{name}` | {kind} | {labels} | {meaning} |\n"));
     }
-    text
+    format!("{}\n\n{HEADER}{essential}\n## Other metrics\n\n{HEADER}{others}", introduction.trim_end())
 }
 
 /// Metrics without a meaning, and a page that says something else than the code.

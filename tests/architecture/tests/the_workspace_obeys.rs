@@ -229,6 +229,7 @@ fn pages_link_every_example_or_show_it_as_it_is_run() {
 fn every_metric_is_described_in_the_metrics_reference() {
     let metrics = metric_names::metrics(&sources_under(&["crates"], &["rs"]));
     assert!(metrics.len() > 60, "the metrics were not found: {:?}", metrics.keys());
+    assert_eq!(metric_names::ESSENTIAL.into_iter().find(|name| !metrics.contains_key(*name)), None);
     let path = root().join(metric_names::PAGE);
     let page = workspace::read(&path).unwrap();
     if std::env::var_os("ROLLCALL_TEST_REWRITE").is_some_and(|value| value == "1") {

@@ -296,3 +296,12 @@ fn the_examples_on_the_reference_page_are_valid() {
         assert_eq!(loaded.warnings, Vec::<String>::new(), "{example}");
     }
 }
+
+#[test]
+fn the_reference_page_begins_with_twenty_keys_that_exist() {
+    let page = fs::read_to_string(PAGE).unwrap();
+    let table = page.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
+    let named: BTreeSet<String> = table.flat_map(|row| row.split('`').skip(1).step_by(2)).map(str::to_owned).collect();
+    assert_eq!(named.len(), 20, "{named:?}");
+    assert!(named.is_subset(&known_paths()), "{named:?}");
+}
