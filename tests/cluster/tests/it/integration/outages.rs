@@ -5,12 +5,13 @@
 
 use super::publishers::{self, AbortOnPanic, Pace, Resends};
 use super::systems::{Endpoint, Mosquitto, Origin, ProxiedKafka, ProxiedRocketMq, Stored, Target};
-use super::{await_sink, connect, get, http_target, inbox_leader, lose_disk, start};
-use crate::inboxes::devices::WITHIN;
+use super::{await_sink, connect, examples, get, http_target, inbox_leader, lose_disk, start, take};
+use crate::inboxes::devices::{WITHIN, next_packet};
 use crate::rules::client::Client;
 use crate::rules::put_rule as put;
 use rollcall_test_cluster::mqtt::Publish;
 use rollcall_test_cluster::{Cluster, Options, deadline};
+use rollcall_test_servers::StoredRecord;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::Ordering;
@@ -22,6 +23,7 @@ const KEYS: u64 = 10;
 const SOURCE_MESSAGES: u64 = 90;
 /// Covers the connectors' timeouts and the longest backoff.
 const RECOVERY: Duration = Duration::from_secs(90);
+const KAFKA_OF_MANUAL: &str = "127.0.0.1:9092";
 
 fn setting(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |value| value.parse().unwrap())
@@ -160,16 +162,7 @@ fn run_source(cluster: &mut Cluster, origin: &mut dyn Origin) {
 /// The worked example of the manual: a compacted topic has the status of every device, also after a node has died.
 fn run_status_topic(cluster: &mut Cluster, kafka: &ProxiedKafka) {
     kafka.server.create_topic("device-status", 3, &["cleanup.policy=compact"]);
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/integrations/device-status.md"))
-            .unwrap();
-    let page = page.replace("kafka:9092", &kafka.server.address());
-    let body = |path: &str| -> Value {
-        let (_, rest) = page.split_once(&format!("put {path} - <<'END'\n")).unwrap();
-        serde_json::from_str(rest.split_once("\nEND").unwrap().0).unwrap()
-    };
-    put(cluster, "sinks/device-status", &body("sinks device-status"));
-    put(cluster, "rules/device-status", &body("rules device-status"));
+    examples::run(cluster, &examples::block("device-status.md", "sinks set"), KAFKA_OF_MANUAL, &kafka.server.address());
     let victim = inbox_leader(cluster);
     let ids = || (0..12).map(|index| (index, format!("car-{index}")));
     let mut devices: Vec<_> = ids().map(|(index, id)| Client::clean(cluster, index % 3, &id)).collect();
@@ -206,6 +199,39 @@ fn run_two_way_bridge(cluster: &Cluster, mosquitto: &Mosquitto) {
     assert_eq!(get(cluster, 0, "sinks/up/status")["accepted"], 1);
 }
 
+/// Runs the examples of the page about Kafka or RocketMQ. `read` returns the records of a topic.
+fn run_topic_examples(
+    cluster: &Cluster,
+    name: &str,
+    shown: &str,
+    actual: &str,
+    read: impl Fn(&str) -> Vec<StoredRecord>,
+) {
+    let page = format!("{name}.md");
+    examples::run(cluster, &examples::block(&page, "sinks set"), shown, actual);
+    await_sink(cluster, name, RECOVERY, |status| status["delivered"] == 1);
+    assert_eq!(read("telemetry")[0].value, Some(b"hello".to_vec()));
+    examples::run(cluster, &examples::block(&page, "sources set"), shown, actual);
+}
+
+fn run_bridge_example(cluster: &Cluster, mosquitto: &Mosquitto) {
+    let mut here = Client::clean(cluster, 0, "site-device").subscribed("down/1", 1, &[]);
+    let mut there = mosquitto.connect("site-backend");
+    // Retained, because the source subscribes later.
+    there.publish_acknowledged("site7/down/1", b"welcome", true).unwrap();
+    there.subscribe_at("site7/up/1", 1).unwrap();
+    let address = mosquitto.link().address.to_string();
+    examples::run(cluster, &examples::block("mqtt.md", "sinks set"), "127.0.0.1:1884", &address);
+    assert!(next_packet(&mut there).body.ends_with(b"hello"));
+    assert_eq!(here.take(1)[0].payload, b"welcome");
+}
+
+fn run_webhook_example(cluster: &Cluster) {
+    let receiver = http_target();
+    examples::run(cluster, &examples::block("http.md", "sinks set"), "127.0.0.1:9071", &receiver.address.to_string());
+    assert_eq!(take(&receiver, 1)[0].body, examples::block("http.md", "is open").trim_end().as_bytes());
+}
+
 fn cluster() -> Cluster {
     start(Options { messages_per_second: 0, ..Options::alone("saturates the CPU with messages") })
 }
@@ -216,6 +242,8 @@ fn kafka_loses_nothing_through_outages() {
     let Some(mut kafka) = ProxiedKafka::start("outages of Kafka") else { return };
     run_sink(&mut cluster, &mut kafka);
     run_source(&mut cluster, &mut kafka);
+    ["commands", "telemetry"].iter().for_each(|topic| kafka.server.create_topic(topic, 1, &[]));
+    run_topic_examples(&cluster, "kafka", KAFKA_OF_MANUAL, &kafka.server.address(), |topic| kafka.server.read(topic));
     run_status_topic(&mut cluster, &kafka);
 }
 
@@ -225,6 +253,9 @@ fn rocketmq_loses_nothing_through_outages() {
     let Some(mut rocketmq) = ProxiedRocketMq::start("outages of RocketMQ") else { return };
     run_sink(&mut cluster, &mut rocketmq);
     run_source(&mut cluster, &mut rocketmq);
+    let server = &rocketmq.server;
+    ["commands", "telemetry"].iter().for_each(|topic| server.create_topic(topic, 1, "NORMAL"));
+    run_topic_examples(&cluster, "rocketmq", "rocketmq:8081", &server.endpoint(), |topic| server.read(topic));
 }
 
 #[test]
@@ -234,9 +265,12 @@ fn an_mqtt_bridge_loses_nothing_through_outages_and_does_not_loop() {
     run_sink(&mut cluster, &mut mosquitto);
     run_source(&mut cluster, &mut mosquitto);
     run_two_way_bridge(&cluster, &mosquitto);
+    run_bridge_example(&cluster, &mosquitto);
 }
 
 #[test]
 fn an_http_sink_loses_nothing_through_outages() {
-    run_sink(&mut cluster(), &mut Endpoint::start());
+    let mut cluster = cluster();
+    run_sink(&mut cluster, &mut Endpoint::start());
+    run_webhook_example(&cluster);
 }

@@ -133,7 +133,7 @@ impl Origin for ProxiedKafka {
 
 pub(super) struct ProxiedRocketMq {
     proxy: Proxy,
-    server: RocketMq,
+    pub(super) server: RocketMq,
 }
 
 impl ProxiedRocketMq {

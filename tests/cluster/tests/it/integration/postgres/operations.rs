@@ -1,31 +1,24 @@
 //! What operators do to a PostgreSQL sink neither repeats nor drops a row.
 
 use super::{COMMIT_REPLY, RECOVERY, RULE, TABLE, await_result, proxy_to, sink_at};
-use crate::integration::{await_sink, connect, get, start, status::run};
+use crate::integration::{await_sink, connect, examples, get, start, status::run};
 use crate::rules::{api, client::Client, put_rule as put};
 use rollcall_test_cluster::mqtt::{Publish, properties};
 use rollcall_test_cluster::{Cluster, Options, deadline};
-use rollcall_test_servers::{Postgres, PostgresOptions};
+use rollcall_test_servers::{PASSWORD, Postgres, PostgresOptions};
 use serde_json::{Value, json};
 
 fn the_example_of_the_manual_works(cluster: &Cluster, server: &Postgres) {
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/integrations/postgres.md")).unwrap();
-    let blocks: Vec<_> = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect();
-    server.query(blocks[0]);
-    let [mut sink, rule] = [1, 2].map(|index| serde_json::from_str::<Value>(blocks[index]).unwrap());
-    for field in ["url", "password"] {
-        sink[field] = sink_at(&server.address(), "")[field].clone();
-    }
-    put(cluster, "sinks/temperatures", &sink);
-    put(cluster, "rules/temperatures", &rule);
-    Client::clean(cluster, 0, "boiler").publish(Publish::new("sensors/1", r#"{"temp":21.5}"#).at(1, 1));
+    server.query(&examples::block("postgres.md", "CREATE TABLE"));
+    let commands = examples::block("postgres.md", "sinks set").replace("change-me-three", PASSWORD);
+    examples::run(cluster, &commands, "127.0.0.1:5432", &server.address());
     await_result(
         server,
         "SELECT device, celsius, time BETWEEN now() - interval '1h' AND now() FROM temperatures",
         "boiler|21.5|t",
     );
 
+    let mut sink = sink_at(&server.address(), "temperatures");
     sink["columns"] = json!({"celsius": "Celsius", "device": "clientid", "time": "ts"});
     let saved = api(cluster, 0, "PUT", "sinks/temperatures", &sink).text();
     assert!(saved.contains(r#"has no output \"ts\""#), "{saved}");

@@ -2,19 +2,13 @@
 
 use super::{await_equal, compare};
 use crate::common::{cli, outcome};
-use crate::integration::{get, status::run};
+use crate::integration::{examples, get, status::run};
 use rollcall_test_cluster::{Cluster, Options, config::ADMIN, formats::await_format_8};
 use rollcall_test_servers::{DATABASE, PASSWORD, Postgres, PostgresOptions, TlsIdentity};
 use serde_json::json;
 use std::{fs, process::Output};
 
 const QUOTED_ID: &str = "o'brien \"车\"; --";
-
-fn block_of_manual(language: &str) -> String {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/integrations/device-status.md");
-    let page = fs::read_to_string(path).unwrap();
-    page.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0.to_owned()
-}
 
 fn one_node() -> Options {
     Options { nodes: 1, replicas: 1, ..Options::beside_others() }
@@ -47,8 +41,8 @@ fn one_command_loads_all_devices_and_the_table_is_right_after_a_restore() {
     let _steady = cluster.connect(0, QUOTED_ID);
     drop(["gone", "returning"].map(|id| cluster.connect(0, id)));
 
-    let recipe =
-        block_of_manual("sh").replace("rollcall@db.example/iot", &format!("writer@{}/{DATABASE}", server.address()));
+    let recipe = examples::block("device-status.md", "status-table")
+        .replace("rollcall@127.0.0.1:5432/iot", &format!("writer@{}/{DATABASE}", server.address()));
     let arguments: Vec<_> = recipe.split_whitespace().skip(1).chain(["--database-ca-file", "ca.pem"]).collect();
     let command = || cli(&cluster, (0, ADMIN), &arguments).current_dir(folder.path()).output();
     let assert_succeeds = || {
@@ -64,7 +58,7 @@ fn one_command_loads_all_devices_and_the_table_is_right_after_a_restore() {
     // The second connection takes over from the first.
     let _returned = [cluster.connect(0, "returning"), cluster.connect(0, "returning")];
     await_equal(&cluster, &server, |online| online == [QUOTED_ID, "returning"]);
-    assert!(server.query(&block_of_manual("sql")).starts_with("gone|"));
+    assert!(server.query(&examples::block("device-status.md", "FROM device_status")).starts_with("gone|"));
 
     let resources = || ["sinks", "rules"].map(|kind| get(&cluster, 0, kind));
     let before = resources();
