@@ -164,7 +164,7 @@ groups:
           severity: warning
         annotations:
           summary: "The sink {{ $labels.sink }} is {{ $value | humanizeDuration }} behind"
-          description: The sink is disabled, or its target is unreachable or too slow. Records wait in the spool until it is full. `rollcall sinks status` shows the last error.
+          description: The sink is disabled, or its target is unreachable or too slow. Records wait in the spool until it is full. `rollcall sinks list` shows the last error.
       - alert: RollcallSpoolNearlyFull
         expr: |
           sum by (cluster, sink) (max by (cluster, sink, group) (max_over_time(rollcall_sink_spool_bytes[1m])))
@@ -174,7 +174,7 @@ groups:
           severity: warning
         annotations:
           summary: "The spool of the sink {{ $labels.sink }} is {{ $value | humanizePercentage }} full"
-          description: Once it is full, publishes are rejected or records are dropped. Repair the target, retry or delete dead letters, or raise the limit. See `rollcall sinks status`.
+          description: Once it is full, publishes are rejected or records are dropped. Repair the target, retry or delete dead letters, or raise the limit. See `rollcall sinks list`.
       - alert: RollcallSpoolRejectsPublishes
         expr: |
           sum by (cluster) (
@@ -185,7 +185,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.cluster }} rejects publishes because a spool is full"
-          description: Subscribers do not receive the rejected messages either. `rollcall sinks status` shows which spools are full. Repair the target, or raise the limit.
+          description: Subscribers do not receive the rejected messages either. `rollcall sinks list` shows which spools are full. Repair the target, or raise the limit.
       - alert: RollcallSinkDropsRecords
         expr: |
           sum by (cluster, sink) (
@@ -196,7 +196,7 @@ groups:
           severity: critical
         annotations:
           summary: "The sink {{ $labels.sink }} drops records because its spool is full"
-          description: Dropped records never reach the target. Repair the target, or raise the limit. See `rollcall sinks status`.
+          description: Dropped records never reach the target. Repair the target, or raise the limit. See `rollcall sinks list`.
       - alert: RollcallSinkDeadLetters
         expr: sum by (cluster, sink) (max by (cluster, sink, group) (max_over_time(rollcall_sink_dead_letters[1m]))) > 0
         labels:
@@ -211,7 +211,7 @@ groups:
           severity: warning
         annotations:
           summary: "The sink {{ $labels.sink }} cannot deliver"
-          description: The sink keeps retrying. `rollcall sinks status` shows the last error, and `rollcall sinks blocking {{ $labels.sink }}` the records that fail.
+          description: The sink keeps retrying. `rollcall sinks list` shows the last error, and `rollcall sinks blocking {{ $labels.sink }}` the records that fail.
       - alert: RollcallEventExportStalled
         expr: max by (cluster, partition) (max_over_time(rollcall_event_export_stalled[1m])) > 0
         for: 2m
@@ -227,7 +227,7 @@ groups:
           severity: warning
         annotations:
           summary: "The source {{ $labels.source }} cannot consume or publish"
-          description: The source keeps retrying. `rollcall sources status` shows the last error.
+          description: The source keeps retrying. `rollcall sources list` shows the last error.
       - alert: RollcallSourceDropsRecords
         expr: |
           sum by (cluster, source) (

@@ -21,7 +21,7 @@ pub(crate) async fn report(config: Config, mesh: Arc<Mesh>, replication: Arc<Rep
             tracing::warn!(
                 users = unknown.join(", "),
                 "ignoring users in auth.bootstrap_users that do not exist in this cluster: the setting \
-                 applies only at bootstrap; create them with `rollcall users add`"
+                 applies only at bootstrap; create them with `rollcall users set`"
             );
         }
     };

@@ -182,7 +182,7 @@ impl PolicyList {
             &at,
             format!(
                 "the policy {name} denies everything else, also to users that were not imported; move new policies \
-                 before it with `rollcall policies place`"
+                 before it with `rollcall policies move`"
             ),
         );
         let deny_rest =

@@ -360,7 +360,7 @@ impl From<PublishError> for Problem {
             PublishError::SpoolFull => Problem::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "spool_full",
-                "the spool of a sink for this message is full; retry later, and see `rollcall sinks status`",
+                "the spool of a sink for this message is full; retry later, and see `rollcall sinks list`",
             ),
             PublishError::QueueFull => Problem::new(
                 StatusCode::TOO_MANY_REQUESTS,

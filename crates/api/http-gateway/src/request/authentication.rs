@@ -44,7 +44,7 @@ pub fn name_rejected_token(problem: Problem, request: &Request) -> Problem {
     }
     // An ended sign-in is deleted, so it looks like any unknown token.
     problem.with_detail(match authorization(request).and_then(|value| bearer::jwt(value.as_bytes())) {
-        Some(_) => "the JWT was rejected; `rollcall refusals` shows the cause",
+        Some(_) => "the JWT was rejected; `rollcall rejections` shows the cause",
         None => "the token is wrong, expired or revoked; if it is from a sign-in, run `rollcall login` again",
     })
 }

@@ -112,7 +112,7 @@ fn authenticate(deps: &Dependencies, request: &Request, body: &[u8]) -> Result<A
         error
     };
     let key = stored.and_then(|body| serde_json::from_str::<<AccessKeyKind as ResourceKind>::Body>(&body.0).ok());
-    let unknown = "there is no access key with this SecretId; create one with `rollcall resources put access-keys`";
+    let unknown = "there is no access key with this SecretId; create one with `rollcall resources set access-keys`";
     let key = key.ok_or_else(|| rejected(ApiError::new("AuthFailure.SecretIdNotFound", unknown)))?;
     signed.verify(&key.secret_key, &headers, body).map_err(rejected)?;
     signed.check_age(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())?;

@@ -76,7 +76,7 @@ fn alarm(metric: Metric, label: &str, Streak { began, last_increase, count }: &S
             }
             _ => {
                 "the authentication service is too slow; scale it, or raise auth.http.requests_max; for PostgreSQL \
-                 logins, `rollcall refusals` shows whether queries or password hashes are the limit"
+                 logins, `rollcall rejections` shows whether queries or password hashes are the limit"
             }
         };
         return Some(Alarm::about(
@@ -99,7 +99,8 @@ fn alarm(metric: Metric, label: &str, Streak { began, last_increase, count }: &S
     }
     let duration = *last_increase - *began;
     if metric == Metric::UnavailableLogins {
-        let message = format!("{count} logins failed because an authenticator is unavailable; see `rollcall refusals`");
+        let message =
+            format!("{count} logins failed because an authenticator is unavailable; see `rollcall rejections`");
         return (duration >= LOGIN_OUTAGE_DURATION).then(|| Alarm::new(AlarmKind::LoginsFailing, message));
     }
     (duration >= LIMIT_DURATION && !HARMLESS_LIMITS.contains(&label)).then(|| {

@@ -87,7 +87,7 @@ impl<'a> Coordinator<'a> {
             self.pause().await?;
             self.poll(Phase::Connecting).await?;
             if let Some(rejection) = &self.totals.first_rejection {
-                return Err(Failure::new(format!("{rejection}; `rollcall refusals` shows the cause")));
+                return Err(Failure::new(format!("{rejection}; `rollcall rejections` shows the cause")));
             }
             if self.totals.started == self.plan.devices && self.totals.count(&[State::Reconnecting]) == 0 {
                 self.poll(Phase::Running).await?;

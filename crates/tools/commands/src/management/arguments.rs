@@ -243,7 +243,7 @@ pub enum UsersCommand {
     Show(NamedArguments),
     /// Create a user, or change its role or password.
     ///
-    /// With `--role`, an existing user keeps its password unless `--new-password` is given.
+    /// With `--role`, an existing user keeps its password unless `--new-password` or its variable is set.
     Set(Change<UserSetArguments>),
     /// Add a user.
     #[command(hide = true)]

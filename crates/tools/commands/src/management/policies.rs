@@ -138,7 +138,7 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     let stored: Policies = api.read("policies").unwrap_or_default();
     if let Some((first, second)) = first_out_of_order(&names, &stored.policies) {
         output::print_stderr(format_args!(
-            "warning: the order differs from the file: {} is evaluated after {}; change that with `rollcall policies place`",
+            "warning: the order differs from the file: {} is evaluated after {}; change that with `rollcall policies move`",
             printable(first),
             printable(second)
         ));

@@ -110,10 +110,9 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
     // `If-None-Match` prevents overwriting an existing user's password.
     let sent = Api::new(&arguments.api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
     sent.map_err(|failure| match failure.messages() {
-        [why] if why.starts_with("412") => Failure::new(format!(
-            "412: {} already exists; change it with `rollcall users role` or `rollcall users password`",
-            printable(name)
-        )),
+        [why] if why.starts_with("412") => {
+            Failure::new(format!("412: {} already exists; change it with `rollcall users set`", printable(name)))
+        }
         _ => failure,
     })?;
     warn_about_password(name, &password);

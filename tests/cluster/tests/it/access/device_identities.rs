@@ -74,7 +74,7 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> String {
     text
 }
 
-/// The client learns only the code, and `rollcall refusals` shows the cause.
+/// The client learns only the code, and `rollcall rejections` shows the cause.
 #[track_caller]
 fn assert_rejected(cluster: &Cluster, connect: &Connect, cause: &str) {
     let refused = Connection::connect(cluster.nodes[1].addresses.mqtt, connect).err();

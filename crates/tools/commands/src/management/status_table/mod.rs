@@ -95,7 +95,7 @@ pub(super) fn run(arguments: &StatusTableArguments) -> Result<(), Failure> {
     }
     let table = sink["table"].as_str().unwrap_or_default();
     let sentence = if arguments.no_wait {
-        format!("the table {table} is loading; see `rollcall sinks status {name}`")
+        format!("the table {table} is loading; see `rollcall sinks list {name}`")
     } else {
         progress::wait(&api, &sink_path, name, before.as_ref())?;
         format!("the table {table} is loaded, and the sink {name} keeps it current")

@@ -57,7 +57,7 @@ pub(super) fn wait(api: &Api, path: &str, name: &str, before: Option<&SinkStatus
                 format!("loading: {} records delivered", status.delivered)
             }
             Err(cause) if healthy_at.elapsed() > OUTAGE_TIMEOUT => {
-                let advice = format!("It continues once this is fixed; see `rollcall sinks status {name}`");
+                let advice = format!("It continues once this is fixed; see `rollcall sinks list {name}`");
                 return Err(Failure::new(format!("the load is interrupted: {}. {advice}", printable(&cause))));
             }
             Err(cause) => format!("waiting: {cause}"),

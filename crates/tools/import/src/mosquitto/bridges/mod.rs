@@ -122,8 +122,7 @@ fn notification(Block { at, settings, .. }: &Block, report: &mut Report) -> Opti
         .or(default)
         .filter(|_| !settings.is_true("notifications_local_only"));
     let reach = if topic.is_some() { "published only on the remote broker" } else { "not published" };
-    let reason =
-        format!("the connection state is {reach}; see `rollcall sinks status`, `sources status` and the alarms");
+    let reason = format!("the connection state is {reach}; see `rollcall sinks list`, `sources list` and the alarms");
     report.differs(given.map_or(at, |setting| &setting.at), reason);
     topic.map(|topic| json!({"topic": topic, "retain": sends_retain(settings)}))
 }

@@ -85,7 +85,7 @@ fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
     assert_eq!(statuses(&jwt(&key, &issuer, "devices"), "nodes"), [401; 3]);
     assert!(read("refusals").to_string().contains("wrong_audience"));
     assert!(!read("refusals").to_string().contains(":0\""));
-    assert!(rejection(&jwt(&key, &issuer, "devices")).contains("rollcall refusals"));
+    assert!(rejection(&jwt(&key, &issuer, "devices")).contains("rollcall rejections"));
     let proxied = format!("Bearer {}", jwt(&key, &issuer, "api"));
     for (site, status) in [("same-origin", 204), ("same-site", 401), ("cross-site", 401)] {
         let headers = [("Sec-Fetch-Site", site)];
