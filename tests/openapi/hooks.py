@@ -4,7 +4,7 @@ import os
 
 import schemathesis
 
-from loopback import confine, confine_manifest
+from loopback import confine, confine_manifest, confine_webhook
 
 # The node's own HTTP port: the only address that a generated sink or source may name.
 TARGET_PORT = int(os.environ["CONNECTOR_TARGET_PORT"])
@@ -24,6 +24,9 @@ def before_call(_context: schemathesis.HookContext, case: schemathesis.Case, _kw
         case.media_type = "application/json"
     if case.path == "/api/v1/manifest/settings":
         case.body = confine_manifest(case.body)
+        case.media_type = "application/json"
+    if case.path == "/api/v1/alert-rules/{name}/setup":
+        case.body = confine_webhook(case.body, TARGET_PORT)
         case.media_type = "application/json"
     if case.path.endswith("/call") and isinstance(case.body, dict) and case.body.get("wait") is True:
         case.body = case.body | {"timeout_ms": CALL_TIMEOUT_MS}

@@ -39,6 +39,20 @@ def confine(body: object, port: int) -> dict[str, object]:
     return {**kept, field: value_for(f"127.0.0.1:{port}")}
 
 
+def confine_webhook(body: object, port: int) -> dict[str, object]:
+    """Returns the setup of an alert rule whose webhook, if it has one, is on this loopback port.
+
+    >>> confine_webhook({"rule": {}, "webhook": {"url": "http://a.invalid/", "skip_test": True}}, 7)
+    {'rule': {}, 'webhook': {'url': 'http://127.0.0.1:7/', 'skip_test': True}}
+    >>> confine_webhook({"webhook": ["http://a.invalid/", None]}, 7)
+    {'webhook': None}
+    """
+    if not isinstance(body, dict):
+        return {}
+    webhook = body.get("webhook")
+    return {**body, "webhook": {**webhook, "url": f"http://127.0.0.1:{port}/"} if isinstance(webhook, dict) else None}
+
+
 def confine_manifest(body: object) -> dict[str, object]:
     """Returns a body without planned changes. The node validates its sinks and sources, but stores none.
 
