@@ -35,15 +35,22 @@ const NUMERIC_FLAGS: [(&[&str], &str, &str, &str); 16] = [
 pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
     let word = |index: usize| words.get(index).map(|word| word.to_string_lossy().into_owned());
     let (noun, next) = (word(1).unwrap_or_default(), word(2));
-    let list = root.find_subcommand(&noun).and_then(|command| command.find_subcommand("list"));
     let lacks_subcommand = next.as_deref().is_none_or(|next| next.starts_with("--") && next != "--help");
-    if lacks_subcommand && list.is_some_and(|list| !list.get_arguments().any(Arg::is_required_set)) {
+    if lacks_subcommand && root.find_subcommand(&noun).is_some_and(|command| implies_list(command, &words[2..])) {
         words.insert(2, "list".into());
     } else if LIST_ONLY.contains(&noun.as_str()) && next.as_deref() == Some("list") {
         words.remove(2);
     }
     replace_numeric_flags(&noun, &mut words);
     words
+}
+
+/// `retained --json clear` must stay a usage error, and not list the messages on the topic `clear`.
+fn implies_list(noun: &Command, arguments: &[OsString]) -> bool {
+    let Some(list) = noun.find_subcommand("list") else { return false };
+    let is_ambiguous =
+        list.get_positionals().next().is_some() && arguments.iter().any(|word| noun.find_subcommand(word).is_some());
+    !is_ambiguous && !list.get_arguments().any(Arg::is_required_set)
 }
 
 /// Before `--`, a word that looks like a flag is one, because no option accepts a value with a leading hyphen.

@@ -145,6 +145,8 @@ fn another_spelling_gives_the_same_arguments() {
     let mut parsed = |line: &str| format!("{:?}", parse(&mut root, &shell_words(&format!("rollcall {line}"))).unwrap());
     for (one, other) in [
         ("clients --online", "clients list --online"),
+        ("clients --prefix show", "clients list --prefix show"),
+        ("sinks --json", "sinks status --json"),
         ("users", "users list"),
         ("nodes --resources", "nodes list --resources"),
         ("refusals list", "rejections list list"),

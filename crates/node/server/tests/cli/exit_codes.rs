@@ -33,6 +33,7 @@ fn a_usage_error_exits_with_2() {
         &["rebalance", "--rate", "0"],
         &["rebalance", "--cancel", "--status"],
         &["resources"],
+        &["retained", "--url", "ftp://127.0.0.1:1", "list"],
         &["status", "a", "--timeout", "5"],
         &["users", "add", "a", "--role", "king"],
         &["policies", "explain", "pub"],
