@@ -64,7 +64,10 @@ impl<'a> Draft<'a> {
         }
         let is_changed = stored != Some(&content);
         self.warnings.extend(warning);
-        self.push(&key, ResourceChange::Put(ResourcePut { key: key.clone(), content, count_max: K::COUNT_MAX }));
+        // The caller's precondition applies even to an unchanged alert rule.
+        if is_changed || K::PATH == AlertRuleKind::PATH {
+            self.push(&key, ResourceChange::Put(ResourcePut { key: key.clone(), content, count_max: K::COUNT_MAX }));
+        }
         Ok(is_changed)
     }
 
@@ -121,8 +124,14 @@ impl<'a> Draft<'a> {
         let Draft { call, name, before, after, changes, .. } = self;
         let kind = DynResourceKind::of::<AlertRuleKind>();
         let operations = ResourceOperations::new(call, &kind);
-        let change = ManagedChange::ChangeResources(ResourceBatch(changes));
-        let result = call.in_runtime(operations.submit(Condition::Always, change)).await;
+        // The audit record of a batch names only the kinds, but that of a single change names the resource.
+        let (only_if, change) = match changes.as_slice() {
+            [(only_if, ResourceChange::Put(put))] => {
+                (only_if.clone(), ManagedChange::PutResource(Box::new(put.clone())))
+            }
+            _ => (Condition::Always, ManagedChange::ChangeResources(ResourceBatch(changes))),
+        };
+        let result = call.in_runtime(operations.submit(only_if, change)).await;
         result.map_err(|error| match error {
             ResourceError::Refused(ClusterRefusal::ConditionFailed) => {
                 DetailedProblem::of(ResourceError::Contended, &kind, name)

@@ -80,6 +80,7 @@ DELETE block-rules/{name} b delete_block_rule null
 POST manifest/settings - change_resources $manifest
 POST fleets/{name}/retire trucks retire_devices {"client_ids":["truck-1"]}
 PUT alert-rules/{name}/setup down change_resources {"rule":{"fleet":"trucks","kind":"offline","for_s":600},"webhook":{"url":"http://$http/"}}
+PUT alert-rules/{name}/setup down put_resource {"rule":{"fleet":"trucks","kind":"offline","for_s":900},"webhook":{"url":"http://$http/"}}
 POST alert-rules/{name}/test down test_connection null
 PUT sinks/{name} out put_resource {"type":"http","url":"http://$http/"}
 POST sinks/{name}/test out test_connection {"type":"http","url":"http://$http/"}
