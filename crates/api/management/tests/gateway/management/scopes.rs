@@ -162,7 +162,17 @@ fn scopes_hide_payloads_quoted_errors_and_secret_urls() {
     running.world.wills.lock().unwrap().insert("dev".into(), will);
     *running.world.diagnostics.queue.lock().unwrap() = vec![Arc::new(message("s3cret"))];
     assert_eq!(admin.put("PUT", "/api/v1/sinks/s", GOOD, r#"{"type":"http","url":"http://h/s3cret"}"#).status(), 201);
+    let setup = json!({
+        "rule": {"fleet": "f", "kind": "offline", "for_s": 600},
+        "fleet": {"client_ids": ["*"]},
+        "webhook": {"url": "http://h/s3cret", "headers": {"x-key": "s3cret"}, "skip_test": true},
+    });
+    assert_eq!(admin.put("PUT", "/api/v1/alert-rules/a/setup", GOOD, &setup.to_string()).status(), 200);
+    assert_eq!(admin.post("/api/v1/alert-rules/a/test", GOOD, "").status(), 422);
+    let audit = admin.ask("GET", "/api/v1/audit", GOOD).body;
+    assert!(audit.contains("test_connection") && !audit.contains("s3cret"), "{audit}");
     for (path, text) in [
+        ("alert-webhooks", "s3cret"),
         ("clients/dev/details", "s3cret"),
         ("sinks/s", "s3cret"),
         ("alarms/history", "s3cret"),
