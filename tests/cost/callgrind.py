@@ -5,12 +5,16 @@ import subprocess
 from collections import Counter
 from pathlib import Path
 
+from slow_clock import LIBRARY
+
 COMMAND_TIMEOUT_S = 60
+# Callgrind counts `rep stosb` and `rep movsb` as one instruction per byte, so glibc must use its vector loops.
+GLIBC_TUNABLES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("stosb", "movsb"))
 # These figures are the numbers of calls to the matching functions.
 CALLS = {
     "allocations": re.compile(r"(^|::)__rust_(alloc|alloc_zeroed|realloc)$"),
     "task wake-ups": re.compile(r"^tokio::runtime::task::raw::poll\b"),
-    "epoll waits": re.compile(r"^epoll_p?wait$"),
+    "epoll waits": re.compile(r"^epoll_pwait$"),
     "flushes": re.compile(r"^f(data)?sync$"),
 }
 FIGURES = ["instructions", "system calls", "clock reads", *CALLS]
@@ -26,7 +30,7 @@ class Process:
             self.child = subprocess.Popen(
                 ["valgrind", "--tool=callgrind", f"--vgdb-prefix={folder}/vgdb", *options, *command],
                 cwd=folder,
-                env=environment,
+                env=environment | {"GLIBC_TUNABLES": GLIBC_TUNABLES},
                 stdin=subprocess.PIPE,
                 stdout=output,
                 stderr=output,
@@ -70,10 +74,14 @@ def read_counts(profile: str) -> Counter[str]:
     counts: Counter[str] = Counter()
     # Only the first mention of a function has its name.
     names = dict(re.findall(r"^c?fn=\((\d+)\) (.+)", profile, re.MULTILINE))
+    objects = dict(re.findall(r"^c?ob=\((\d+)\) (.+)", profile, re.MULTILINE))
     function = callee = ""
+    is_counted = True
     lines = iter(profile.splitlines())
     for line in lines:
-        if found := re.match(r"fn=\((\d+)", line):
+        if found := re.match(r"ob=\((\d+)", line):
+            is_counted = not objects[found[1]].endswith(LIBRARY)
+        elif found := re.match(r"fn=\((\d+)", line):
             function = names[found[1]]
         elif found := re.match(r"cfn=\((\d+)", line):
             callee = names[found[1]]
@@ -81,7 +89,7 @@ def read_counts(profile: str) -> Counter[str]:
             counts.update({figure: int(found[1]) for figure, pattern in CALLS.items() if pattern.search(callee)})
             # The next line repeats the callee's cost.
             next(lines)
-        elif found := re.match(r"[-+*\d]+ (\d+) ?(\d*)", line):
+        elif is_counted and (found := re.match(r"[-+*\d]+ (\d+) ?(\d*)", line)):
             counts["instructions"] += int(found[1])
             # Reading the clock is a system call only under Valgrind, which hides the vDSO.
             counts["clock reads" if "clock_gettime" in function else "system calls"] += int(found[2] or 0)

@@ -18,6 +18,7 @@ from pathlib import Path
 from callgrind import FIGURES, control, read_counts, take_profiles
 from loads import Messages, Queries, Returns
 from servers import Servers, start_example, start_rollcall
+from slow_clock import SlowClock
 
 Figures = dict[str, float]
 
@@ -64,9 +65,6 @@ def count_case(case: Case, servers: Servers, output: Path) -> Figures:
         tokens: list[str] = []
         servers.wait_until(lambda _: tokens.append(servers.create_status_token()))
         case = replace(case, load=replace(case.load, token=tokens[0]))
-    if not isinstance(case.load, Messages):
-        # Requests can time out while Valgrind translates their code for the first time.
-        servers.wait_until(lambda probe: run(case.load.rounds(probe, ports), case.warm_up))
     with ExitStack() as stack:
         rounds = case.load.rounds(stack, ports)
         run(rounds, case.warm_up)
@@ -85,10 +83,12 @@ def count_program(program: Path, cases: list[Case], output: Path, is_example: bo
     output.mkdir(parents=True, exist_ok=True)
     for nodes, same_size in itertools.groupby(cases, lambda case: case.nodes):
         with ExitStack() as stack:
+            clock = SlowClock(stack)
             if is_example:
-                servers = start_example(stack, program, output)
+                servers = start_example(stack, clock, program, output)
             else:
-                servers = start_rollcall(stack, program, output, nodes)
+                servers = start_rollcall(stack, clock, program, output, nodes)
+            clock.slow_down()
             control(servers.processes, "instrumentation", "on")
             for case in same_size:
                 print(f"{output.name}: {case.name}", file=sys.stderr)
@@ -160,7 +160,7 @@ def main() -> None:
             counted = count_program(program.resolve(), own_cases, output / name, bool(example_cases))
             for case, figures in counted:
                 results.setdefault(case, {})[name] = figures
-    except (OSError, RuntimeError, subprocess.TimeoutExpired) as error:
+    except (OSError, RuntimeError, subprocess.SubprocessError) as error:
         sys.exit(f"count: {error}")
     except KeyboardInterrupt:
         sys.exit("count: interrupted")

@@ -12,11 +12,14 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from callgrind import Process
-from loads import HOST, PASSWORD, TIMEOUT_S, USER, Client, MqttClient, Queries, basic
+from loads import HOST, PASSWORD, TIMEOUT_S, USER, Client, MqttClient, Queries, Returns, basic
+from slow_clock import START_SLOWDOWN, SlowClock
 
 ADMIN = "root"
-START_TIMEOUT_S = 120
+START_TIMEOUT_S = 300
 POLL_INTERVAL_S = 0.2
+# A new cluster still adopts its format and moves leaders after it has begun to serve.
+SETTLE_S = 2 * START_SLOWDOWN
 
 
 @dataclass(frozen=True)
@@ -57,23 +60,24 @@ def free_ports(count: int) -> list[int]:
         return [stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1] for _ in range(count)]
 
 
-def spawn(stack: ExitStack, command: list[str], log: Path, config: str = "") -> Process:
+def spawn(stack: ExitStack, clock: SlowClock, command: list[str], log: Path, config: str = "") -> Process:
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rollcall-count-")))
     (folder / "node.toml").write_text(config)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("ROLLCALL_")}
-    process = Process(command, folder, log, environment)
+    process = Process(command, folder, log, environment | {"LD_PRELOAD": str(clock.library)})
     stack.callback(process.kill)
     return process
 
 
-def start_example(stack: ExitStack, program: Path, logs: Path) -> Servers:
+def start_example(stack: ExitStack, clock: SlowClock, program: Path, logs: Path) -> Servers:
     ports = free_ports(1)
-    servers = Servers([spawn(stack, [str(program), f"{HOST}:{ports[0]}"], logs / "server.log")], ports, ports, [])
+    process = spawn(stack, clock, [str(program), f"{HOST}:{ports[0]}"], logs / "server.log")
+    servers = Servers([process], ports, ports, [])
     servers.wait_until(lambda probe: Client(probe, ports[0]))
     return servers
 
 
-def start_rollcall(stack: ExitStack, program: Path, logs: Path, nodes: int) -> Servers:
+def start_rollcall(stack: ExitStack, clock: SlowClock, program: Path, logs: Path, nodes: int) -> Servers:
     ports = free_ports(4 * nodes)
     mqtt, http, admin, mesh = (ports[first::4] for first in range(4))
     servers = Servers([], mqtt, http, admin)
@@ -93,8 +97,11 @@ def start_rollcall(stack: ExitStack, program: Path, logs: Path, nodes: int) -> S
             mesh = "{HOST}:{mesh[node]}"
         """
         command = [str(program), "server", "--stop-with-stdin", "--config", "node.toml"]
-        servers.processes.append(spawn(stack, command, logs / f"node-{node + 1}-of-{nodes}.log", config))
+        servers.processes.append(spawn(stack, clock, command, logs / f"node-{node + 1}-of-{nodes}.log", config))
     # The first logins hash the password, which should happen before the instrumentation starts.
     servers.wait_until(lambda probe: [MqttClient(probe, port, f"first-{port}") for port in mqtt])
     servers.wait_until(lambda probe: next(Queries(1).rounds(probe, http)))
+    if nodes > 1:
+        servers.wait_until(lambda probe: next(Returns(devices=12, concurrent=12).rounds(probe, mqtt)))
+    time.sleep(SETTLE_S)
     return servers
