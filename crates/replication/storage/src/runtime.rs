@@ -1,10 +1,17 @@
 //! The async runtime for openraft's tasks: tokio, with periodic timers aligned so that they fire together (`timer.rs`).
 //! In a simulation, the random election timeouts come from the simulation's seed.
 
+mod watch;
+
 use crate::timer::sleep_coarsely;
-use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
+use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime, rt::Select4};
 use openraft_rand::{SeedableRng as _, rngs::SmallRng};
-use std::{future::Future, time::Duration};
+use std::{
+    future::{Future, poll_fn},
+    pin::pin,
+    task::Poll,
+    time::Duration,
+};
 
 /// Sleeps shorter than this are not rounded up to fire together with other timers, because openraft sleeps for a
 /// microsecond between two completed writes.
@@ -22,7 +29,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Watch = watch::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
@@ -51,6 +58,30 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::timeout_at(deadline, future)
     }
 
+    /// The default nests three selections, each of which copies the futures and the result.
+    async fn select4<A, B, C, D>(a: A, b: B, c: C, d: D) -> Select4<A::Output, B::Output, C::Output, D::Output>
+    where
+        A: Future + OptionalSend,
+        B: Future + OptionalSend,
+        C: Future + OptionalSend,
+        D: Future + OptionalSend,
+    {
+        let (mut a, mut b, mut c, mut d) = (pin!(a), pin!(b), pin!(c), pin!(d));
+        poll_fn(|context| {
+            if let Poll::Ready(value) = a.as_mut().poll(context) {
+                return Poll::Ready(Select4::First(value));
+            }
+            if let Poll::Ready(value) = b.as_mut().poll(context) {
+                return Poll::Ready(Select4::Second(value));
+            }
+            if let Poll::Ready(value) = c.as_mut().poll(context) {
+                return Poll::Ready(Select4::Third(value));
+            }
+            d.as_mut().poll(context).map(Select4::Fourth)
+        })
+        .await
+    }
+
     fn is_panic(join_error: &Self::JoinError) -> bool {
         TokioRuntime::is_panic(join_error)
     }
@@ -72,5 +103,40 @@ impl AsyncRuntime for Runtime {
         F: Future<Output = T>,
     {
         self.0.block_on(future)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::rt::{Watch as _, WatchReceiver as _, WatchSender as _};
+
+    type Suite = openraft::rt::testing::Suite<Runtime>;
+
+    #[tokio::test]
+    async fn the_watch_channel_passes_the_tests_of_openraft() {
+        Suite::test_watch_init_value().await;
+        Suite::test_watch_overwrite_init_value().await;
+        Suite::test_watch_send_error_no_receiver().await;
+        Suite::test_watch_send_if_modified().await;
+        Suite::test_watch_changed_marks_as_seen().await;
+        Suite::test_watch_borrow_and_update_marks_seen().await;
+        Suite::test_watch_multiple_borrow_then_changed().await;
+        Suite::test_watch_multiple_receivers().await;
+        Suite::test_watch_subscribe().await;
+    }
+
+    #[tokio::test]
+    async fn a_watcher_sees_the_last_value_of_another_thread_and_then_the_close() {
+        let (sender, mut receiver) = watch::Watch::channel(0);
+        let thread = std::thread::spawn(move || (1..=50_000).for_each(|value| sender.clone().send(value).unwrap()));
+        let mut last = 0;
+        while receiver.changed().await.is_ok() {
+            let value = *receiver.borrow_and_update();
+            assert!(value > last);
+            last = value;
+        }
+        thread.join().unwrap();
+        assert_eq!(last, 50_000);
     }
 }
