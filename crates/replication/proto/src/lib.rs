@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod codec;
 #[rustfmt::skip]
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 mod generated;

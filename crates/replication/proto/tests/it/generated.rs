@@ -15,7 +15,8 @@ fn the_generated_code_is_that_of_the_proto_files() {
     let descriptors = protox::compile(&files, [&root]).unwrap();
     let folder = tempfile::tempdir().unwrap();
     // Payloads stay slices of the buffer they arrived in.
-    tonic_prost_build::configure().bytes(".").out_dir(folder.path()).compile_fds(descriptors).unwrap();
+    let builder = tonic_prost_build::configure().bytes(".").codec_path("crate::codec::MessageCodec");
+    builder.out_dir(folder.path()).compile_fds(descriptors).unwrap();
     let wanted = std::fs::read_to_string(folder.path().join(OF_THE_PACKAGE)).unwrap();
 
     let path = package.join("src/generated.rs");
