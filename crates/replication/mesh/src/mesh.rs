@@ -19,7 +19,7 @@ use crate::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_contracts::{CallError, PeerHandler, PeerLinks, trace};
-use rollcall_proto::Request;
+use rollcall_proto::{ONE_WAY, Request};
 use rollcall_types::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -161,7 +161,7 @@ impl Mesh {
     }
 
     /// Calls a peer and waits for the response until the deadline. If the direct link has been down for a while, the
-    /// call goes through a relay, if one exists.
+    /// call goes through a relay, if one exists. With [`ONE_WAY`] in `lane`, it returns once the call is queued.
     ///
     /// # Errors
     /// The [`CallError`] variant indicates whether the peer may have handled the call.
@@ -174,7 +174,10 @@ impl Mesh {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        self.begin_call(to, kind, group, lane, payload, deadline)?.wait().await
+        let (lane, one_way) = (lane & !ONE_WAY, lane & ONE_WAY != 0);
+        let call =
+            self.begin_request(to, Request { kind, group, lane, payload, one_way, ..Request::default() }, deadline)?;
+        if one_way { Ok(Bytes::new()) } else { call.wait().await }
     }
 
     /// Starts a call without waiting for the response. If the call must be handled in order, its position is fixed when
@@ -191,8 +194,11 @@ impl Mesh {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<PendingCall, CallError> {
-        let traceparent = trace::traceparent();
-        let request = Request { kind, group, lane, deadline_ms: 0, payload, relayed: None, traceparent };
+        self.begin_request(to, Request { kind, group, lane, payload, ..Request::default() }, deadline)
+    }
+
+    fn begin_request(&self, to: NodeId, mut request: Request, deadline: Duration) -> Result<PendingCall, CallError> {
+        request.traceparent = trace::traceparent();
         let begun = self.links.begin_call(to, request, deadline);
         if begun.is_err() {
             self.links.local.metrics.record_call(&begun);

@@ -149,6 +149,9 @@ pub struct Request {
     /// The caller's span if the call is traced, in the format of the W3C Trace Context traceparent header.
     #[prost(string, tag = "7")]
     pub traceparent: ::prost::alloc::string::String,
+    /// The caller ignores the reply, so the callee need not send one. Earlier releases and relayed calls always reply.
+    #[prost(bool, tag = "8")]
+    pub one_way: bool,
 }
 /// The result of a call.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -24,6 +24,10 @@ pub use generated::{
 /// The version of the node-to-node protocol in this build. A peer with a different version is rejected.
 pub const PROTOCOL_VERSION: u32 = 1;
 
+/// A caller adds this bit to the `lane` of a call whose response it does not need. The transport may then return an
+/// empty response as soon as the call is queued. On the wire, the bit becomes [`Request::one_way`].
+pub const ONE_WAY: u32 = 1 << 31;
+
 impl Kind {
     /// Returns the number that identifies this RPC type on the wire.
     #[must_use]

@@ -48,7 +48,8 @@ pub(crate) struct Inbound {
 
 /// A received call that waits for the handler.
 struct Job {
-    number: u64,
+    /// The number for the response, or `None` if the caller wants none.
+    number: Option<u64>,
     call: PeerCall,
     deadline: Instant,
     /// The tracing span, if the call is part of a trace.
@@ -152,14 +153,14 @@ impl Inbound {
 
     /// Passes a call to this node's handler, or queues it behind earlier calls if it must be handled in order.
     fn dispatch(&mut self, number: u64, from: NodeId, request: Request, now: Instant) {
-        let Request { kind, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
+        let Request { kind, group, lane, deadline_ms, payload, relayed: _, traceparent, one_way } = request;
         let deadline = now + Duration::from_millis(u64::from(deadline_ms));
         let call = PeerCall { from, kind, group, payload, deadline_ms };
         let span = trace::continue_trace(&traceparent, || {
             let asked = Kind::from_number(kind).map_or("unknown", |kind| kind.as_str_name());
             tracing::info_span!(target: trace::TRACE, "answer a node", otel.kind = "server", asked, from = %from, group)
         });
-        let job = Job { number, call, deadline, span };
+        let job = Job { number: (!one_way).then_some(number), call, deadline, span };
         if lane == 0 {
             if self.is_full() {
                 return self.refuse(number, rollcall_contracts::CallError::OVERLOADED);
@@ -253,7 +254,9 @@ async fn handle_job(handler: &dyn PeerHandler, replies: &mpsc::Sender<Frame>, jo
     let Job { number, call, deadline, span } = job;
     let kind = call.kind;
     let handled = async {
-        let result = match handler.handle(call).await {
+        let outcome = handler.handle(call).await;
+        let Some(number) = number else { return };
+        let result = match outcome {
             Ok(payload) if payload.len() > PAYLOAD_BYTES_MAX => {
                 // The response is too large to send. An error response would wrongly imply that the call had no effect,
                 // so let the caller time out.

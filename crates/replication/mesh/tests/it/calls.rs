@@ -28,6 +28,15 @@ async fn a_call_returns_the_handler_response() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_one_way_call_returns_without_a_response_and_keeps_its_order() {
+    let (first, second) = pair(|_| {}).await;
+    let call = |lane, payload| first.mesh.call(SECOND_NODE, NOTE, 1, lane, Bytes::from_static(payload), WITHIN);
+    assert_eq!(call(1 | rollcall_proto::ONE_WAY, b"a").await, Ok(Bytes::new()));
+    assert_eq!(call(1, b"b").await, Ok(Bytes::from_static(b"b")));
+    assert_eq!(*second.script.noted.lock().unwrap(), [(1, Bytes::from_static(b"a")), (1, Bytes::from_static(b"b"))]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_point_handler_that_has_to_wait_runs_once_and_responds() {
     assert_eq!(NOTE, rollcall_proto::Kind::ReadPoint as u32);
     let (first, second) = pair(|_| {}).await;

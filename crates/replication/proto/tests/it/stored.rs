@@ -103,6 +103,7 @@ fn version_1_frame_encoding_is_stable() {
                 payload,
                 relayed,
                 traceparent: String::new(),
+                one_way: false,
             };
             (what.clone(), frame(frame::Body::Request(request)))
         };

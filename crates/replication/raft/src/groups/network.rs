@@ -23,7 +23,7 @@ use openraft::{
     },
 };
 use rollcall_contracts::{CallError, PeerLinks};
-use rollcall_proto::Kind;
+use rollcall_proto::{Kind, ONE_WAY};
 use rollcall_storage::{LogId, Snapshot, StoredMembership, TypeConfig, Vote};
 use rollcall_types::{GroupId, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -98,6 +98,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             lane: self.group.0 + 1,
             outbound: Arc::clone(&self.outbound),
             clock: Arc::clone(&self.clock),
+            matched: None,
         }
     }
 
@@ -116,6 +117,8 @@ pub(crate) struct PeerClient {
     lane: u32,
     outbound: Arc<OutboundState>,
     clock: Arc<GroupClock>,
+    /// The last entry that the peer has acknowledged in the current stream of appends.
+    matched: Option<LogId>,
 }
 
 /// The header of a snapshot transfer, which contains everything except the snapshot data.
@@ -135,14 +138,24 @@ impl PeerClient {
         what: RPCTypes,
         ttl: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
+        let response = self.send(kind, lane, request, what, ttl).await?;
+        self.clock.decode_message(&response).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+    }
+
+    async fn send<Q: Serialize>(
+        &self,
+        kind: Kind,
+        lane: u32,
+        request: &Q,
+        what: RPCTypes,
+        ttl: Duration,
+    ) -> Result<Bytes, RPCError<TypeConfig>> {
         let bytes = self.clock.encode_message(request).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
         let ttl = ttl + APPEND_TIMEOUT_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
-        let answer = self
-            .mesh
+        self.mesh
             .call(self.target, kind as u32, self.group.0, lane, Bytes::from(bytes), ttl)
             .await
-            .map_err(|e| self.to_rpc_error(e, what, ttl))?;
-        self.clock.decode_message(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+            .map_err(|e| self.to_rpc_error(e, what, ttl))
     }
 
     async fn until_reachable(&self) {
@@ -198,7 +211,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         self.outbound
             .highest_commit_sent
             .fetch_max(rpc.leader_commit.as_ref().map_or(0, |c| c.index), Ordering::SeqCst);
+        if self.lane != 0 && rpc.entries.is_empty() && self.matched.is_some() && rpc.prev_log_id == self.matched {
+            // This append only announces a commit, as the next heartbeat will. The result must not count as an
+            // acknowledgement, and does not: `omit_repeated_matches` drops it.
+            self.send(Kind::RaftAppend, self.lane | ONE_WAY, &rpc, RPCTypes::AppendEntries, within).await?;
+            return Ok(AppendEntriesResponse::Success);
+        }
         let answer = self.call(Kind::RaftAppend, self.lane, &rpc, RPCTypes::AppendEntries, within).await;
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        self.matched = last.filter(|_| matches!(answer, Ok(AppendEntriesResponse::Success)));
         if matches!(answer, Err(RPCError::Unreachable(_))) && !rpc.entries.is_empty() {
             let _still_away = tokio::time::timeout(LINK_WAIT_TIMEOUT, self.until_reachable()).await;
         }
@@ -213,6 +234,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        self.matched = None;
         let responses = stream_append_sequential::<TypeConfig, Self, S>(self, input, option);
         Box::pin(responses.map_ok(omit_repeated_matches))
     }

@@ -122,13 +122,13 @@ pub(crate) fn unwrap_relayed(
 /// Unwraps a relayed call and returns the node id from its relay header together with the inner call. Returns `None` if
 /// the header is missing or the inner call itself belongs to the relay protocol.
 fn open_envelope(request: Request) -> Option<(NodeId, Request)> {
-    let Request { kind: _, group, lane: _, deadline_ms, payload, relayed, traceparent } = request;
+    let Request { kind: _, group, lane: _, deadline_ms, payload, relayed, traceparent, one_way: _ } = request;
     let relayed = relayed?;
     if let Some(Kind::Relay | Kind::Relayed | Kind::Reach) = Kind::from_number(relayed.kind) {
         return None;
     }
     let (kind, lane) = (relayed.kind, relayed.lane);
-    let inner = Request { kind, group, lane, deadline_ms, payload, relayed: None, traceparent };
+    let inner = Request { kind, group, lane, deadline_ms, payload, relayed: None, traceparent, one_way: false };
     Some((NodeId(relayed.node), inner))
 }
 
@@ -162,6 +162,7 @@ mod tests {
             payload: Bytes::from("x"),
             relayed: None,
             traceparent: "00-1-2-01".to_owned(),
+            one_way: false,
         };
         let envelope = next_hops::wrap_in_envelope(Kind::Relay, NodeId(7), call.clone());
         assert_eq!((envelope.kind, envelope.lane), (Kind::Relay.number(), 0));

@@ -100,7 +100,7 @@ impl NextHops {
 /// Wraps a call in an outer call for relaying. The outer call is sent as unordered, because a relay forwards calls in
 /// arrival order anyway.
 pub(crate) fn wrap_in_envelope(kind: Kind, node: NodeId, request: Request) -> Request {
-    let Request { kind: inner, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
+    let Request { kind: inner, group, lane, deadline_ms, payload, relayed: _, traceparent, one_way: _ } = request;
     let relayed = Some(RelayedCall { node: node.0, kind: inner, lane });
-    Request { kind: kind.number(), group, lane: 0, deadline_ms, payload, relayed, traceparent }
+    Request { kind: kind.number(), group, lane: 0, deadline_ms, payload, relayed, traceparent, one_way: false }
 }
