@@ -12,7 +12,7 @@ use crate::{
     resources::Resources,
     sessions::Sessions,
 };
-use rollcall_contracts::{FetchedPage, LeaseGate};
+use rollcall_contracts::{FetchedPage, LeaseGate, WhenWoken};
 use rollcall_inbox::{Item, Operation, Outcome};
 use rollcall_session::Delivery;
 use rollcall_types::{BootTime, LogIndex, Message};
@@ -74,7 +74,12 @@ impl InboxReader {
                 }
             }
         };
-        tokio::join!(readers.watch_changes(), read, self.report_progress(&readers), readers.resolve_barriers());
+        tokio::join!(
+            readers.watch_changes(),
+            WhenWoken::new(read),
+            WhenWoken::new(self.report_progress(&readers)),
+            WhenWoken::new(readers.resolve_barriers())
+        );
     }
 
     /// Reads one page of messages from each session's inbox. Returns false if the inbox group did not respond.

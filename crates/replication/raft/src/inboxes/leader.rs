@@ -11,6 +11,7 @@ use crate::{
 };
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
+use rollcall_contracts::WhenWoken;
 use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_KIND};
 use rollcall_types::{InboxGroup, formats};
 use std::{sync::Arc, time::Duration};
@@ -47,8 +48,8 @@ pub(crate) async fn run(
         };
         tokio::select! {
             biased;
-            () = hosted.stop.cancelled() => return,
-            over = term_over => if over.is_none() { return },
+            () = WhenWoken::new(hosted.stop.cancelled()) => return,
+            over = WhenWoken::new(term_over) => if over.is_none() { return },
             () = duties => return,
         }
     }
@@ -68,9 +69,9 @@ async fn lead(
     let entries = entries::run(hosted, term, || current_limits(groups, hosted), queue);
     join4(
         entries,
-        relay::run(groups, group, hosted),
-        run_maintenance(groups, hosted),
-        MetricsReporter { hosted, warned_at: None }.run(),
+        WhenWoken::new(relay::run(groups, group, hosted)),
+        WhenWoken::new(run_maintenance(groups, hosted)),
+        WhenWoken::new(MetricsReporter { hosted, warned_at: None }.run()),
     )
     .await;
 }

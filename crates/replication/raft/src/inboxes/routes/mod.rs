@@ -22,7 +22,7 @@ use catch_up::{CatchUp, catch_up};
 use futures_util::future::{BoxFuture, join_all};
 use progress::Progress;
 use propagation::PropagationCheck;
-use rollcall_contracts::{InboxRouteProgress, InboxRouteSink, PeerCall, RoutePropagation};
+use rollcall_contracts::{InboxRouteProgress, InboxRouteSink, PeerCall, RoutePropagation, WhenWoken};
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, GroupId, InboxGroup, Incarnation, LogIndex};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -76,7 +76,7 @@ impl InboxRoutes {
             let (groups, read_points, sink) = (&*self.groups, &*self.read_points, &*sink);
             let mut following = Vec::new();
             for ((&group, local_progress), known) in self.local_progress.iter().zip(self.cluster_progress.values()) {
-                following.push(async move {
+                following.push(WhenWoken::new(async move {
                     groups.until_inboxes_bootstrapped().await;
                     let rounds = PropagationCheck { groups, read_points, group, local_progress };
                     tokio::join!(
@@ -84,9 +84,10 @@ impl InboxRoutes {
                         rounds.run(known),
                         confirmation::run(groups, group, local_progress, known)
                     );
-                });
+                }));
             }
-            tokio::join!(join_all(following), self.catch_up.run(groups, read_points, &self.local_progress));
+            let catching_up = WhenWoken::new(self.catch_up.run(groups, read_points, &self.local_progress));
+            tokio::join!(join_all(following), catching_up);
         })
     }
 
