@@ -15,7 +15,7 @@ use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, InboxState, Ingest, I
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedRead, Replication, is_filterable, read_feed, read_feed_for_inboxes, until_filterable};
 use rollcall_types::{ClusterTime, FeedPosition, GroupId, InboxGroup, PartitionId};
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{cell::LazyCell, convert::Infallible, sync::Arc, time::Duration};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout_at},
@@ -218,14 +218,17 @@ impl FeedIngester {
                 take.new_sessions.extend(begun.map(|entry| (entry.client_id.clone(), entry.epoch)));
             }
             let in_event = |kind: EventKind| TopicInterest::in_event(state, kind.topic());
-            let (connected, disconnected) = (in_event(EventKind::Connected), in_event(EventKind::Disconnected));
-            let alerts = [EventKind::AlertRaised, EventKind::AlertCleared].map(in_event);
-            let wants_alerts = alerts.iter().any(|interest| interest.plain || interest.needs_routes);
+            let connected = LazyCell::new(|| in_event(EventKind::Connected));
+            let disconnected = LazyCell::new(|| in_event(EventKind::Disconnected));
+            let wants_alerts = LazyCell::new(|| {
+                let alerts = [EventKind::AlertRaised, EventKind::AlertCleared].map(in_event);
+                alerts.iter().any(|interest| interest.plain || interest.needs_routes)
+            });
             let interest_in = |entry: &FeedEntry| match &entry.transition {
-                Transition::Connected => connected,
-                Transition::Disconnected(_) => disconnected,
+                Transition::Connected => *connected,
+                Transition::Disconnected(_) => *disconnected,
                 // Every group reads every alert, and its kind is known only after decoding it.
-                Transition::Alert(_) if !wants_alerts => TopicInterest::default(),
+                Transition::Alert(_) if !*wants_alerts => TopicInterest::default(),
                 Transition::Alert(_) => EventKind::of(entry).map(in_event).unwrap_or_default(),
                 Transition::WillDue(will) | Transition::WillReissued(will) => {
                     TopicInterest::in_will(state, &will.message.topic)
