@@ -26,6 +26,9 @@ pub const BASELINE_FORMAT_VERSION: u8 = 2;
 /// version.
 const _: () = assert!(COMMAND_FORMAT_VERSION == CLUSTER_FORMAT_VERSION);
 
+/// Most payloads fit, so that their buffer is allocated once.
+const INITIAL_BYTES: usize = 128;
+
 /// Why a payload cannot be encoded or decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PayloadError {
@@ -49,7 +52,9 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, PayloadError> {
 
 /// Encodes a value with the given version byte. The value must have that version's format.
 pub fn encode_as<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, PayloadError> {
-    append_encoded(vec![version], value)
+    let mut bytes = Vec::with_capacity(INITIAL_BYTES);
+    bytes.push(version);
+    append_encoded(bytes, value)
 }
 
 /// Like [`encode`], but preallocates `room` bytes. Intended for hot paths.

@@ -10,6 +10,14 @@ pub(crate) const FORMAT_VERSION: u8 = 1;
 /// Size of the header that precedes every stored value: the format version, then a little-endian CRC32.
 pub(crate) const ENVELOPE_HEADER_BYTES: usize = 5;
 
+/// Most values fit, so that their buffer is allocated once.
+const INITIAL_CONTENT_BYTES: usize = 256;
+
+/// Serializes the content of a stored value.
+pub(crate) fn encode_content(value: &impl serde::Serialize) -> postcard::Result<Vec<u8>> {
+    postcard::to_extend(value, Vec::with_capacity(INITIAL_CONTENT_BYTES))
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum EnvelopeError {
     #[error("the data is truncated")]

@@ -5,7 +5,7 @@
 //! Records count only once a [`Commit`] follows them, which makes one write atomic over all groups.
 
 use crate::{
-    envelope::{ChecksumScope, EnvelopeError},
+    envelope::{ChecksumScope, EnvelopeError, encode_content},
     header::DirectoryId,
     log::record::{ENTRY_BYTES_MAX, EncodedEntry, LogMetadata},
     raft_types::Entry,
@@ -81,7 +81,7 @@ pub(crate) fn encode(
     head: &RecordHeader,
     body: &[u8],
 ) -> io::Result<u32> {
-    let head = postcard::to_allocvec(head).map_err(io::Error::other)?;
+    let head = encode_content(head).map_err(io::Error::other)?;
     let start = buffer.len();
     buffer.extend_from_slice(&[0; LENGTH_BYTES]);
     ChecksumScope { domain: DOMAIN, location: &address.bytes() }.seal_into(buffer, &[&head, body]);
@@ -97,7 +97,7 @@ pub(crate) fn decode(address: RecordAddress, sealed: &[u8]) -> Result<(RecordHea
 
 /// Encodes a log entry as the body of a journal record. Unlike in sled, a large entry is never split into parts.
 pub(crate) fn encode_entry(group: GroupId, entry: &Entry) -> Result<EncodedEntry, String> {
-    let body = postcard::to_allocvec(entry).map_err(|error| error.to_string())?;
+    let body = encode_content(entry).map_err(|error| error.to_string())?;
     let (index, bytes) = (entry.log_id.index, body.len());
     if bytes > ENTRY_BYTES_MAX {
         return Err(format!(

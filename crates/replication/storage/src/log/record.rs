@@ -5,7 +5,7 @@
 //! [`envelope`](crate::envelope)). The checksum also covers the group and, for an entry, the index and part.
 
 use crate::{
-    envelope::{ChecksumScope, EnvelopeError},
+    envelope::{ChecksumScope, EnvelopeError, encode_content},
     error::CorruptLog,
     raft_types::{Entry, LogId, Vote},
 };
@@ -58,7 +58,7 @@ pub(crate) struct EncodedEntry {
 /// Fails if the entry is larger than [`ENTRY_BYTES_MAX`].
 pub(crate) fn encode_entry(group: GroupId, previous_term: Option<u64>, entry: &Entry) -> Result<EncodedEntry, String> {
     let index = entry.index();
-    let body = postcard::to_allocvec(&(previous_term, entry)).map_err(|error| error.to_string())?;
+    let body = encode_content(&(previous_term, entry)).map_err(|error| error.to_string())?;
     if body.len() > ENTRY_BYTES_MAX {
         return Err(format!(
             "entry {index} of {group} has {} bytes, which exceeds the limit of {ENTRY_BYTES_MAX}",
@@ -226,7 +226,7 @@ impl LogMetadata {
     }
 
     pub(crate) fn encode(&self, group: GroupId) -> Result<Vec<u8>, String> {
-        let body = postcard::to_allocvec(self).map_err(|error| error.to_string())?;
+        let body = encode_content(self).map_err(|error| error.to_string())?;
         Ok(ChecksumScope { domain: "rollcall mark", location: &group.0.to_be_bytes() }.seal(&body))
     }
 

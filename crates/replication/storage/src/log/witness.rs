@@ -10,7 +10,7 @@
 
 use crate::{
     atomic_file,
-    envelope::{ChecksumScope, EnvelopeError},
+    envelope::{ChecksumScope, EnvelopeError, encode_content},
     error::StoreError,
     header::DirectoryId,
     page_cache,
@@ -132,7 +132,7 @@ pub(crate) fn encode(statement: &WitnessRecord, directory: DirectoryId) -> io::R
 
 /// Encodes the part of a block that [`decode`] reads.
 fn encode_unpadded(statement: &WitnessRecord, directory: DirectoryId) -> io::Result<Vec<u8>> {
-    let body = postcard::to_allocvec(statement).map_err(io::Error::other)?;
+    let body = encode_content(statement).map_err(io::Error::other)?;
     let sealed = checksum_scope(&directory).seal(&body);
     let length = u16::try_from(sealed.len()).map_err(io::Error::other)?;
     let mut slot = Vec::with_capacity(2 + sealed.len());
