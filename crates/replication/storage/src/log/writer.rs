@@ -276,29 +276,26 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the dequeued changes of all groups to sled in one transaction. Returns each group's new batch sequence
+    /// Writes the dequeued changes to sled, atomically for each group. Returns each group's new batch sequence
     /// number, for the witness.
     fn apply(&mut self, staged: &mut StagedWrites) -> io::Result<Vec<(GroupId, u64)>> {
-        let mut trees = Vec::with_capacity(staged.groups.len());
-        let mut batches = Vec::with_capacity(staged.groups.len());
+        let (mut trees, mut batches, mut metadata_only) = (Vec::new(), Vec::new(), Vec::new());
         let mut revisions = Vec::with_capacity(staged.groups.len());
         for target in staged.groups.values_mut() {
-            let (batch, revision) = target.build_batch()?;
-            trees.push(target.tree()?);
-            batches.push(batch);
+            let (metadata, revision) = target.next_metadata()?;
             revisions.push((target.group.id, revision));
-        }
-        // One transaction is cheaper than one batch per tree: sled adds two writes to each atomic operation.
-        let applied: TransactionResult<(), Infallible> = trees.as_slice().transaction(|trees| {
-            for (tree, batch) in trees.iter().zip(&batches) {
-                tree.apply_batch(batch)?;
+            if target.values.is_empty() {
+                metadata_only.push((target.tree()?, metadata));
+            } else {
+                trees.push(target.tree()?);
+                batches.push(target.build_batch(metadata));
             }
-            Ok(())
-        });
-        match applied {
-            Ok(()) => {}
-            Err(TransactionError::Storage(error)) => return Err(disk_error("writing to the database", &error)),
-            Err(TransactionError::Abort(never)) => match never {},
+        }
+        let failed = |error: sled::Error| disk_error("writing to the database", &error);
+        apply_batches(&trees, batches).map_err(failed)?;
+        // One value is atomic by itself. These come last, because sled begins a new write for a batch.
+        for (tree, metadata) in metadata_only {
+            tree.insert(METADATA_KEY, metadata).map_err(failed)?;
         }
         for target in staged.groups.values() {
             if let Some(from) = target.purge_from {
@@ -327,6 +324,24 @@ impl Writer {
     }
 }
 
+/// Applies each batch to its tree. sled adds two writes to each atomic operation, so several batches share a
+/// transaction. A single one needs none, which saves reading every key before it is written.
+fn apply_batches(trees: &[sled::Tree], batches: Vec<sled::Batch>) -> sled::Result<()> {
+    if trees.len() <= 1 {
+        return trees.iter().zip(batches).try_for_each(|(tree, batch)| tree.apply_batch(batch));
+    }
+    let applied: TransactionResult<(), Infallible> = trees.transaction(|trees| {
+        for (tree, batch) in trees.iter().zip(&batches) {
+            tree.apply_batch(batch)?;
+        }
+        Ok(())
+    });
+    applied.map_err(|error| match error {
+        TransactionError::Storage(error) => error,
+        TransactionError::Abort(never) => match never {},
+    })
+}
+
 impl StagedGroup {
     /// Adds to the next batch the deletion of all entries from index `start` onwards, whether they are already stored
     /// or not yet written.
@@ -345,8 +360,8 @@ impl StagedGroup {
         Ok(())
     }
 
-    /// Builds the group's sled batch, including its log metadata. Returns the batch and its sequence number.
-    fn build_batch(&mut self) -> io::Result<(sled::Batch, u64)> {
+    /// Returns the encoded log metadata for the group's next batch, and its sequence number.
+    fn next_metadata(&self) -> io::Result<(Vec<u8>, u64)> {
         let mark = {
             let mut written = self.group.writer_state();
             written.metadata.revision += 1;
@@ -357,6 +372,10 @@ impl StagedGroup {
             vote: mark.vote.filter(|_| !rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on()),
             ..mark
         };
+        Ok((mark.encode(self.group.id).map_err(io::Error::other)?, mark.revision))
+    }
+
+    fn build_batch(&mut self, metadata: Vec<u8>) -> sled::Batch {
         let mut batch = sled::Batch::default();
         for (key, value) in std::mem::take(&mut self.values) {
             match value {
@@ -364,8 +383,8 @@ impl StagedGroup {
                 None => batch.remove(&key),
             }
         }
-        batch.insert(&METADATA_KEY, mark.encode(self.group.id).map_err(io::Error::other)?);
-        Ok((batch, mark.revision))
+        batch.insert(&METADATA_KEY, metadata);
+        batch
     }
 
     /// Updates the readers' view with the vote and entries that are now durable.
