@@ -1,6 +1,7 @@
 //! The async runtime for openraft's tasks: tokio, with periodic timers aligned so that they fire together (`timer.rs`).
 //! In a simulation, the random election timeouts come from the simulation's seed.
 
+mod mpsc;
 mod watch;
 
 use crate::timer::sleep_coarsely;
@@ -28,7 +29,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Mpsc = mpsc::Mpsc;
     type Watch = watch::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
@@ -109,9 +110,41 @@ impl AsyncRuntime for Runtime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::rt::{Watch as _, WatchReceiver as _, WatchSender as _};
+    use openraft::rt::{
+        Mpsc as _, MpscReceiver as _, MpscSender as _, Watch as _, WatchReceiver as _, WatchSender as _,
+    };
 
     type Suite = openraft::rt::testing::Suite<Runtime>;
+
+    #[tokio::test]
+    async fn the_queue_passes_the_tests_of_openraft() {
+        Suite::test_mpsc_recv_empty().await;
+        Suite::test_mpsc_recv_channel_closed().await;
+        Suite::test_mpsc_weak_sender_wont_prevent_channel_close().await;
+        Suite::test_mpsc_weak_sender_upgrade().await;
+        Suite::test_mpsc_send().await;
+        Suite::test_mpsc_send_to_closed_channel().await;
+        Suite::test_mpsc_backpressure().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_full_queue_keeps_the_messages_of_each_sender_in_order() {
+        let (sender, mut receiver) = mpsc::Mpsc::channel(2);
+        let mut tasks = tokio::task::JoinSet::new();
+        for (id, sender) in vec![sender; 4].into_iter().enumerate() {
+            tasks.spawn(async move {
+                for number in 0..1000 {
+                    sender.send((id, number)).await.unwrap();
+                }
+            });
+        }
+        let mut expected = [0; 4];
+        while let Some((id, number)) = receiver.recv().await {
+            assert_eq!(number, expected[id]);
+            expected[id] += 1;
+        }
+        assert_eq!(expected, [1000; 4]);
+    }
 
     #[tokio::test]
     async fn the_watch_channel_passes_the_tests_of_openraft() {
