@@ -51,7 +51,7 @@ CASES = [
     Case("status, 1 connection", Queries(1), 50, 500, "bare_server"),
     Case("3 nodes, status, 64 connections", Queries(64), 192, 1920, nodes=3),
     Case("3 nodes, status, 1 connection", Queries(1), 30, 300, nodes=3),
-    Case("3 nodes, a device's return", Returns(devices=24, concurrent=6), 30, 120, nodes=3),
+    Case("3 nodes, a device's return", Returns(devices=24, concurrent=6), 30, 240, nodes=3),
 ]
 
 
@@ -148,8 +148,8 @@ def parse_arguments() -> tuple[dict[str, Path], list[Case], Path]:
 
 def main() -> None:
     programs, cases, output = parse_arguments()
-    if not (shutil.which("valgrind") and shutil.which("vgdb")):
-        sys.exit("count: Valgrind is not installed; on Debian, run apt-get install valgrind")
+    if not all(shutil.which(tool) for tool in ("valgrind", "vgdb", "cc")):
+        sys.exit("count: Valgrind or a C compiler is not installed; on Debian, run apt-get install valgrind gcc")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     results: dict[Case, dict[str, Figures]] = {}
     try:
