@@ -5,8 +5,14 @@ import { query, request } from "./http.js";
 import { useLoad } from "./polling.js";
 
 const PAGE_SIZE = 50;
+const NARROW_PAGE_SIZE = 10;
+/** At this width the stylesheet turns each row into a card of several lines. */
+const NARROW = "(max-width: 760px)";
 /** A page may be short or empty before the end of a list. At most this many requests try to fill it. */
 const REQUESTS_PER_PAGE_MAX = 5;
+
+/** The size is fixed while a list is open, so that turning a phone does not move rows to other pages. */
+export const usePageSize = () => useState(matchMedia(NARROW).matches ? NARROW_PAGE_SIZE : PAGE_SIZE)[0];
 
 /**
  * @template T
@@ -21,11 +27,12 @@ const REQUESTS_PER_PAGE_MAX = 5;
  * @returns {Pages<T>}
  */
 export function usePages(key, fetchSlice, intervalMs) {
+  const size = usePageSize();
   const [trail, setTrail] = useState({ key, cursors: /** @type {string[]} */ ([]) });
   if (trail.key !== key) setTrail({ key, cursors: [] });
   const cursors = trail.key === key ? trail.cursors : [];
   const cursor = cursors.at(-1) ?? null;
-  const loaded = useLoad(key === null ? null : JSON.stringify([key, cursor]), (signal) => fill(fetchSlice, cursor, signal), intervalMs);
+  const loaded = useLoad(key === null ? null : JSON.stringify([key, cursor]), (signal) => fill(fetchSlice, cursor, size, signal), intervalMs);
   const next = loaded.data?.next ?? null;
   return {
     ...loaded,
@@ -39,13 +46,14 @@ export function usePages(key, fetchSlice, intervalMs) {
  * @template T
  * @param {Fetcher<T>} fetchSlice
  * @param {string | null} cursor
+ * @param {number} size
  * @param {AbortSignal} signal
  */
-async function fill(fetchSlice, cursor, signal) {
+async function fill(fetchSlice, cursor, size, signal) {
   /** @type {Slice<T> & { next: string | null, unanswered: string[] }} */
   const page = { items: [], next: cursor, unanswered: [] };
-  for (let sent = 0; sent < REQUESTS_PER_PAGE_MAX && page.items.length < PAGE_SIZE; sent++) {
-    const slice = await fetchSlice(page.next, PAGE_SIZE - page.items.length, signal);
+  for (let sent = 0; sent < REQUESTS_PER_PAGE_MAX && page.items.length < size; sent++) {
+    const slice = await fetchSlice(page.next, size - page.items.length, signal);
     page.items.push(...slice.items);
     page.unanswered = [...new Set([...page.unanswered, ...(slice.unanswered ?? [])])];
     page.total ??= slice.total;

@@ -1,9 +1,11 @@
 // Tables. On narrow screens each row becomes a card, whose labels come from `data-label`.
 
+import { usePageSize } from "../api/paging.js";
 import { isLimitedToFleets } from "../api/session.js";
+import { route } from "../router.js";
 import { plural } from "./format.js";
 import { Empty, unansweredNotice, whenLoaded } from "./parts.js";
-import { html } from "./preact.js";
+import { html, useState } from "./preact.js";
 
 /**
  * @template T
@@ -21,25 +23,63 @@ import { html } from "./preact.js";
  */
 
 /**
+ * A list that is loaded whole, and paged in the browser.
+ * @template T
+ * @param {T[]} rows
+ * @param {Table<T>} options
+ */
+export function table(rows, options) {
+  return html`<${LocalPages} rows=${rows} options=${options} />`;
+}
+
+/**
+ * @template T
+ * @param {{ rows: T[], options: Table<T> }} props
+ */
+function LocalPages({ rows, options }) {
+  const size = usePageSize();
+  const { params } = route.value;
+  const [chosen, choose] = useState({ params, number: 1 });
+  const count = Math.max(1, Math.ceil(rows.length / size));
+  // A new filter returns to the first page.
+  const number = chosen.params === params ? Math.min(chosen.number, count) : 1;
+  const turnTo = (/** @type {number} */ target) => (target >= 1 && target <= count ? () => choose({ params, number: target }) : undefined);
+  const first = (number - 1) * size;
+  return [onePage(rows.slice(first, first + size), options, first), pager(`Page ${number} of ${count}`, turnTo(number - 1), turnTo(number + 1))];
+}
+
+/** @type {(status: string, previous?: () => void, next?: () => void) => Html} */
+function pager(status, previous, next) {
+  /** @type {(label: string, turn?: () => void) => Html} */
+  const button = (label, turn) => html`<button type="button" aria-disabled=${!turn} onClick=${turn && ((event) => {
+    const card = event.target.closest(".card");
+    if (card?.getBoundingClientRect().top < 0) card.scrollIntoView();
+    turn();
+  })}>${label}</button>`;
+  return (previous || next) && html`<div class="pager"><span class="soft" role="status">${status}</span>${button("Previous", previous)}${button("Next", next)}</div>`;
+}
+
+/**
  * @template T
  * @param {T[]} rows
  * @param {Table<T>} table
+ * @param {number} [first] the index of the first row in the whole list
  */
-export function table(rows, { label, empty, key, columns: all, sorting }) {
+function onePage(rows, { label, empty, key, columns: all, sorting }, first = 0) {
   const columns = isLimitedToFleets() ? all.filter(([, , style]) => style !== "actions") : all;
   if (rows.length === 0) return html`<${Empty}>${empty}<//>`;
   return html`
-    <table aria-label=${label} class=${sorting && "sortable"}>
+    <div class="table"><table aria-label=${label} class=${sorting && "sortable"}>
       <thead>
         <tr>${columns.map(([title, , style]) => header(title, style, sorting))}</tr>
       </thead>
       <tbody>
         ${rows.map((row, index) => html`
           <tr key=${key?.(row) ?? index}>
-            ${columns.map(([title, cell, style]) => html`<td class=${style} data-label=${title}><div>${cell(row, index)}</div></td>`)}
+            ${columns.map(([title, cell, style]) => html`<td class=${style} data-label=${title}><div>${cell(row, first + index)}</div></td>`)}
           </tr>`)}
       </tbody>
-    </table>`;
+    </table></div>`;
 }
 
 /** The column that was last sorted by. The table is rebuilt when the new rows arrive, and its button gets the focus back. */
@@ -81,11 +121,6 @@ export function pagedTable(pages, options) {
   return html`
     ${Boolean(data?.total || toolbar) && html`
       <div class="row spread"><b class="total">${data?.total !== undefined && plural(data.total, noun)}</b><div class="row">${toolbar}</div></div>`}
-    ${whenLoaded(pages, ({ items, unanswered }) => [unansweredNotice(unanswered), table(items, { ...options, empty, sorting })])}
-    ${(previous || next) && html`
-      <div class="pager">
-        <span class="soft" role="status">Page ${number}${data && `, ${plural(data.items.length, "row")}`}</span>
-        <button aria-disabled=${!previous} onClick=${previous}>Previous</button>
-        <button aria-disabled=${!next} onClick=${next}>Next</button>
-      </div>`}`;
+    ${whenLoaded(pages, ({ items, unanswered }) => [unansweredNotice(unanswered), onePage(items, { ...options, empty, sorting })])}
+    ${pager(`Page ${number}${data ? `, ${plural(data.items.length, "row")}` : ""}`, previous, next)}`;
 }
