@@ -118,6 +118,15 @@ def counts_the_messages_of_a_filter_on_all_nodes(t) -> None:
     t.call("DELETE", "sessions/counted-n3")
 
 
+def paste_statement(t, sql: str, save: bool = False) -> None:
+    """With `save`, submits the form before the editor's own check can run."""
+    script = """const [field, sql, save] = arguments;
+        field.value = sql;
+        field.dispatchEvent(new Event('input'));
+        if (save) setTimeout(() => field.form.requestSubmit())"""
+    t.browser.run(script, t.browser.one("[name=sql]"), sql, save)
+
+
 def tests_each_rule_template_and_stops_at_a_misspelt_field(t) -> None:
     browser = t.browser
     browser.go("rules?new=1")
@@ -130,8 +139,8 @@ def tests_each_rule_template_and_stops_at_a_misspelt_field(t) -> None:
     browser.fill("#rule", dialect="emqx", sql='FOREACH [1, 2] DO item * payload.temp AS n FROM "#"')
     browser.click("Run test")
     browser.shows("#test [role=status]", '"n": 70')
-    browser.fill("#rule", name="typo", dialect="rollcall", sql='SELECT raeson FROM "$events/client_disconnected"')
-    browser.click("Save")
+    browser.fill("#rule", name="typo", dialect="rollcall")
+    paste_statement(t, 'SELECT raeson FROM "$events/client_disconnected"', save=True)
     browser.shows("#rule [role=status]", "raeson is always NULL")
     assert browser.find_button("Save with warnings", "#rule")
     browser.click("Run test")
@@ -139,6 +148,23 @@ def tests_each_rule_template_and_stops_at_a_misspelt_field(t) -> None:
     browser.picture("rule-sample")
     browser.click("Edit the sample")
     assert '"reason": "connection_lost"' in browser.one("[name=payload]").get_attribute("value")
+
+
+def highlights_sql_and_marks_an_error(t) -> None:
+    browser = t.browser
+    sql = f"SELECT upper('😀😀{MARKUP} or') AS a, payload.end -- from\nFROM 'a/#' WHERE qos > ) 1"
+    paste_statement(t, sql)
+    browser.shows("#statement-note", "Line 2, column 24: ")
+    assert browser.text(".sql-editor mark") == ")"
+    assert browser.text(".sql-editor pre") == sql + "\n"
+    assert [word.text for word in browser.all(".sql-keyword")] == ["SELECT", "AS", "FROM", "WHERE"]
+    browser.click("Save")
+    browser.one("[name=sql][aria-invalid=true]:focus")
+    browser.picture("rule-error")
+    paste_statement(t, "SELECT * FROM 'a/#' WHERE\n")
+    browser.shows(".sql-editor mark", "WHERE")
+    browser.keys("qos > 0")
+    assert not browser.all(".sql-editor mark")
 
 
 def names_units_and_positions(t) -> None:
@@ -169,6 +195,7 @@ ALL = (
     lists_retained_messages_in_order_and_clears_them,
     counts_the_messages_of_a_filter_on_all_nodes,
     tests_each_rule_template_and_stops_at_a_misspelt_field,
+    highlights_sql_and_marks_an_error,
     names_units_and_positions,
     diagnoses_a_flapping_device_and_one_that_acknowledges_nothing,
 )

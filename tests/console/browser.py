@@ -7,6 +7,7 @@ What does not belong here: what a page of the console must show.
 import base64
 import json
 import tempfile
+from collections.abc import Iterator
 
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException
@@ -105,6 +106,19 @@ class Browser:
         )
         awaited(f"{route} has loaded", lambda: self.all("h1") and not self.all(".loading"))
 
+    def links(self, inside: str) -> list[str]:
+        """Returns the routes to which an element links."""
+        script = "return [...document.querySelectorAll(arguments[0])].map((link) => link.hash.slice(2))"
+        return self.run(script, f"{inside} a")
+
+    def tour(self) -> Iterator[str]:
+        """Opens each tab of each menu entry, and yields its route."""
+        for entry in self.links(".sections"):
+            self.go(entry)
+            for route in self.links(".tabs") or [entry]:
+                self.go(route)
+                yield route
+
     def find_button(self, label, inside):
         return self.run(
             """return [...document.querySelectorAll(`${arguments[1]} :is(button, a, summary)`)]
@@ -187,5 +201,6 @@ class Browser:
         return json.loads(found)
 
     def sideways(self):
-        """By how many pixels the page is wider than its window."""
-        return self.run("return document.documentElement.scrollWidth - document.documentElement.clientWidth")
+        """By how many pixels the page is wider than its window, or a table wider than its card."""
+        boxes = "[...document.querySelectorAll('html, .table')]"
+        return self.run(f"return Math.max(...{boxes}.map((box) => box.scrollWidth - box.clientWidth))")

@@ -99,7 +99,8 @@ def tours_every_page(t: "Context", node: Node) -> None:
     browser, dispatcher = t.browser, Device("dispatcher", node)
     for number in range(1, 61):
         dispatcher.publish(f"trucks/truck-{number:05}/route", '{"stops":12}', retain=True)
-    routes = browser.run("return [...document.querySelectorAll('nav a')].map((link) => link.hash.slice(2))")
+    routes = list(browser.tour())
+    browser.go("overview")
     # The pages with charts come last, when they have some history.
     for name, route in ({route: route for route in reversed(routes)} | DETAILS).items():
         started = time.monotonic()

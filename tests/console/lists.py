@@ -1,5 +1,7 @@
 """Searching, sorting and bulk actions in the lists of clients, sessions and subscriptions."""
 
+from selenium.webdriver.common.keys import Keys
+
 from devices import Device
 from waiting import WITHIN_S, awaited
 
@@ -30,6 +32,27 @@ def searches_and_sorts_clients(t) -> None:
     for criterion in ("address=192.0.2.0/24", "changed=before-1440", "changed=between&to=2020-01-01T00:00"):
         browser.go(f"clients?{criterion}")
         browser.shows("main", "No clients match.")
+
+
+def pages_lists_on_a_phone(t) -> None:
+    """The node pages the clients, and the browser pages the settings."""
+    browser = t.browser
+    browser.width(390)
+    for route in "clients?text=-pump-", "settings?show=all":
+        browser.go(route)
+        first = browser.text("tbody :is(a, code)")
+        browser.click("Next")
+        awaited("the page turns", lambda first=first: browser.text("tbody :is(a, code)") not in ("", first))
+        assert len(browser.all("tbody tr")) == 10
+        assert browser.run("return document.querySelector('table').getBoundingClientRect().top") >= 0
+    browser.fill("main", search="auth" + Keys.ENTER)
+    browser.shows(".pager", "Page 1 of")
+    browser.click("Menu", "header")
+    browser.picture("menu")
+    browser.click("Clients", ".side")
+    browser.click("Sessions", ".tabs")
+    browser.shows("h1", "Sessions")
+    browser.width(1280)
 
 
 def finds_the_longest_queue_and_the_subscribers_of_a_topic(t) -> None:
@@ -82,6 +105,7 @@ def kicks_all_matches_and_deletes_selected_sessions(t) -> None:
 
 ALL = (
     searches_and_sorts_clients,
+    pages_lists_on_a_phone,
     finds_the_longest_queue_and_the_subscribers_of_a_topic,
     lists_slow_subscribers,
     kicks_all_matches_and_deletes_selected_sessions,

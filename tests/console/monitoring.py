@@ -36,11 +36,15 @@ def remembers_a_crashed_node(t: "Context") -> None:
     browser.go("overview?node=n3")
     browser.click("7 days")
     awaited("the chart has the past of n3", lambda: browser.text(".legend b").isdigit())
+    browser.shows("#critical:has(~ .figures)", "node n3 has no lease")
+    assert "cluster" in browser.links("#critical")
     browser.picture("overview-week")
     browser.click("History", "#alarms")
+    # The warning about the full queue is older.
+    browser.shows("#active .badge", "Critical")
     browser.fill("main", search="node n3 has no lease")
     # Until the search applies, the first row can be another active alarm.
-    browser.shows("[data-label=Message]", "node n3 has no lease")
+    browser.shows("#history [data-label=Message]", "node n3 has no lease")
     browser.shows("[data-label=State]", "Active")
     node.start()
     awaited("n3 is ready", node.ready, READY_S)

@@ -25,6 +25,11 @@ MARKUP = "<img src=x onerror=alert(1)><b>bold</b>&amp;"
 ODD_ID = f"a/{MARKUP} %2F #?é"
 KAFKA_S = 90
 BACKLOG = 25
+MENU_ENTRIES_MAX = 12
+# Users bookmark these.
+ROUTES = """overview fleets alerts clients sessions denials trace test-client topics topic-metrics subscriptions
+slow-subscribers shared-groups retained history rules sinks sources resources users policies block-rules tokens
+certificates identities authenticators cluster alarms listeners settings raft quota backup audit"""
 
 
 def signs_in(t):
@@ -67,8 +72,6 @@ def publishes_and_receives(t):
     browser.shows(".payload", '"id": 12345678901234567890,\n  "t": 1.0')
     t.checks.view("message")
     browser.keys(Keys.ESCAPE)
-    # The README shows this screenshot.
-    awaited("the toast is gone", lambda: not browser.all(".toasts p"))
     t.checks.view("test-client")
 
 
@@ -281,6 +284,9 @@ def repairs_a_stuck_sink(t) -> None:
         t.checks.view("rule-counters")
         browser.go("overview")
         browser.shows("#alarms", "sink billing has 1 dead letters")
+        browser.click("Open sink", "#alarms")
+        browser.shows("#dead-letters", "skipped by an operator")
+        browser.go("rules")
         for path in ("rules/bills", "rules/misspelt", "sinks/billing"):
             t.call("DELETE", path)
 
@@ -341,14 +347,18 @@ def watches_the_lag_of_a_kafka_sink(t):
 
 
 def shows_every_view(t):
-    routes = t.browser.run("return [...document.querySelectorAll('nav a')].map((link) => link.hash.slice(2))")
-    # The test client was checked with messages in it.
-    for route in [route for route in routes if route != "test-client"]:
-        t.browser.go(route)
+    assert len(t.browser.links(".sections")) <= MENU_ENTRIES_MAX
+    visited = []
+    for route in t.browser.tour():
+        visited.append(route)
         assert not t.browser.all("[role=alert]"), f"{route}: {t.browser.text('[role=alert]')}"
-        t.checks.view(route)
+        # These were checked earlier, with rows in them.
+        if route not in ("test-client", "topic-metrics", "rules"):
+            t.checks.view(route)
+    assert sorted(visited) == sorted(ROUTES.split())
     t.browser.go("policies")
-    assert {"Sign out", "Audit log", "Create policy", "Explain"} <= set(t.checks.keyboard())
+    assert [link.text for link in t.browser.all("[aria-current]")] == ["Authorization", "Policies"]
+    assert {"Sign out", "Administration", "Block rules", "Create policy", "Explain"} <= set(t.checks.keyboard())
 
 
 def drains_a_node(t):

@@ -2,6 +2,7 @@
 
 import { loadRole } from "./api/sign_in.js";
 import { endSession } from "./api/sso.js";
+import { Menu, Tabs } from "./navigation.js";
 import { href, navigate, route } from "./router.js";
 import { nextTheme, theme } from "./theme.js";
 import { DialogHost } from "./ui/dialog.js";
@@ -18,10 +19,10 @@ export function Shell({ credential }) {
   const requested = useStore(route);
   const current = credential.fleets && requested.view === "overview" ? { ...requested, view: "fleets" } : requested;
   const sections = credential.fleets ? FLEET_SECTIONS : SECTIONS;
+  const section = sections.find(({ views }) => views.some(({ path }) => path === current.view));
   const [menuOpen, setMenuOpen] = useState(false);
   useLayoutEffect(() => {
     setMenuOpen(false);
-    revealCurrentLink();
     if (current.visit === 0) return;
     scrollTo(0, 0);
     // Screen readers announce the new view through its heading.
@@ -41,26 +42,21 @@ export function Shell({ credential }) {
       <button class="menu" aria-expanded=${menuOpen} aria-controls="side" onClick=${() => setMenuOpen(!menuOpen)}>Menu</button>
       <${Account} credential=${credential} open=${menuOpen} />
     </header>
-    <nav id="side" class="side ${menuOpen ? "open" : ""}" aria-label="Views">
-      ${sections.map(({ title, views }) => html`
-        <div>
-          <p>${title}</p>
-          <ul aria-label=${title}>
-            ${views.filter(({ unlisted }) => !unlisted).map(({ path, label }) => html`
-              <li><a href=${href(path)} aria-current=${path === current.view ? "page" : undefined}>${label}</a></li>`)}
-          </ul>
-        </div>`)}
-    </nav>
-    <main id="main"><${LastFindings} key="findings-${current.visit}" /><${CurrentView} key=${current.visit} current=${current} sections=${sections} /></main>
+    <${Menu} sections=${sections} current=${section} open=${menuOpen} />
+    <main id="main">
+      ${section && html`<${Tabs} section=${section} current=${current.view} />`}
+      <${LastFindings} key="findings-${current.visit}" />
+      <${CurrentView} key=${current.visit} current=${current} section=${section} />
+    </main>
     <${DialogHost} />
     <${Toasts} />`;
 }
 
-/** @param {{ current: Route, sections: typeof SECTIONS }} props */
-function CurrentView({ current, sections }) {
+/** @param {{ current: Route, section?: import("./views.js").Section }} props */
+function CurrentView({ current, section }) {
   const [error] = useErrorBoundary();
   if (error) return html`<${Page} title="This view failed"><${ErrorNotice} error=${error} /><//>`;
-  const view = sections.flatMap(({ views }) => views).find(({ path }) => path === current.view);
+  const view = section?.views.find(({ path }) => path === current.view);
   if (!view) return html`<${Page} title="Page not found"><${Empty}>Choose a view from the menu.<//><//>`;
   return html`<${(current.name && view.detail) || view.page} ...${current} />`;
 }
@@ -98,15 +94,6 @@ function ClientSearch() {
       <input id="find-client" aria-label="Go to client id" placeholder="Go to client id  ( / )" autocomplete="off" autocapitalize="none"
         spellcheck=${false} value=${id} onInput=${(event) => setId(event.target.value)} />
     </form>`;
-}
-
-/** The menu is taller than most windows. `scrollIntoView` would also move the point at which the Tab key starts. */
-function revealCurrentLink() {
-  const menu = document.getElementById("side");
-  const link = menu?.querySelector("[aria-current]");
-  if (!menu || !(link instanceof HTMLElement)) return;
-  const top = link.offsetTop - menu.scrollTop;
-  if (top < 0 || top + link.offsetHeight > menu.clientHeight) menu.scrollTop = link.offsetTop - menu.clientHeight / 2;
 }
 
 /** @param {string} selector */

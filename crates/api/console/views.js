@@ -1,4 +1,4 @@
-// The table of views, in the order of the navigation.
+// The table of views. Each section is a menu entry, and its views are tabs. A view's address does not depend on its section.
 
 import { Authenticators } from "./views/access/authenticators.js";
 import { BlockRules } from "./views/access/block_rules.js";
@@ -7,7 +7,7 @@ import { Identities } from "./views/access/identities.js";
 import { Policies } from "./views/access/policies.js";
 import { Tokens } from "./views/access/tokens.js";
 import { Users } from "./views/access/users.js";
-import { AlarmHistory } from "./views/alarms.js";
+import { Alarms } from "./views/alarms.js";
 import { Client } from "./views/clients/client.js";
 import { Denials } from "./views/clients/denials.js";
 import { Clients } from "./views/clients/list.js";
@@ -48,24 +48,33 @@ import { Overview } from "./views/overview.js";
  * @property {boolean} [unlisted] reached only through links
  */
 
-/** @type {{ title: string, views: View[] }[]} */
+/** @typedef {{ title: string, views: View[] }} Section */
+
+/** @type {Section[]} */
 export const SECTIONS = [
-  { title: "Monitor", views: [
+  { title: "Overview", views: [
     { path: "overview", label: "Overview", page: Overview },
+  ] },
+  { title: "Alarms", views: [
+    { path: "alarms", label: "Alarms", page: Alarms },
+  ] },
+  { title: "Fleets", views: [
     { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
     { path: "alerts", label: "Alerts", page: Alerts },
+  ] },
+  { title: "Clients", views: [
     { path: "clients", label: "Clients", page: Clients, detail: Client },
     { path: "sessions", label: "Sessions", page: Sessions },
-    { path: "denials", label: "Denials", page: Denials },
-    { path: "trace", label: "Packet trace", page: PacketTracePage },
+    { path: "denials", label: "Rejections", page: Denials },
+  ] },
+  { title: "Topics", views: [
+    { path: "topics", label: "Topics", page: Topics },
+    { path: "subscriptions", label: "Subscriptions", page: Subscriptions },
+    { path: "shared-groups", label: "Shared groups", page: SharedGroups },
+    { path: "slow-subscribers", label: "Slow subscribers", page: SlowSubscribers },
+    { path: "topic-metrics", label: "Topic metrics", page: TopicMetrics },
   ] },
   { title: "Messages", views: [
-    { path: "test-client", label: "Test client", page: TestClient },
-    { path: "topics", label: "Topics", page: Topics },
-    { path: "topic-metrics", label: "Topic metrics", page: TopicMetrics },
-    { path: "subscriptions", label: "Subscriptions", page: Subscriptions },
-    { path: "slow-subscribers", label: "Slow subscribers", page: SlowSubscribers },
-    { path: "shared-groups", label: "Shared groups", page: SharedGroups },
     { path: "retained", label: "Retained", page: Retained },
     { path: "history", label: "History", page: History, detail: MessageTrace },
   ] },
@@ -75,22 +84,29 @@ export const SECTIONS = [
     { path: "sources", label: "Sources", page: Sources, detail: Source },
     { path: "resources", label: "Other resources", page: Resources },
   ] },
-  { title: "Access", views: [
+  { title: "Tools", views: [
+    { path: "test-client", label: "Test client", page: TestClient },
+    { path: "trace", label: "Packet trace", page: PacketTracePage },
+  ] },
+  { title: "Authentication", views: [
     { path: "users", label: "Users", page: Users },
+    { path: "identities", label: "Device identities", page: Identities },
+    { path: "certificates", label: "Certificates", page: Certificates },
+    { path: "tokens", label: "API tokens", page: Tokens },
+    { path: "authenticators", label: "Authenticators", page: Authenticators },
+  ] },
+  { title: "Authorization", views: [
     { path: "policies", label: "Policies", page: Policies },
     { path: "block-rules", label: "Block rules", page: BlockRules },
-    { path: "tokens", label: "API tokens", page: Tokens },
-    { path: "certificates", label: "Certificates", page: Certificates },
-    { path: "identities", label: "Device identities", page: Identities },
-    { path: "authenticators", label: "Authenticators", page: Authenticators },
   ] },
   { title: "Cluster", views: [
     { path: "cluster", label: "Nodes", page: Nodes },
-    { path: "alarms", label: "Alarms", page: AlarmHistory },
     { path: "listeners", label: "Listeners", page: Listeners },
-    { path: "settings", label: "Settings", page: Settings },
-    { path: "raft", label: "Raft", page: Raft },
     { path: "quota", label: "Quota", page: Quota },
+    { path: "raft", label: "Raft", page: Raft },
+  ] },
+  { title: "Administration", views: [
+    { path: "settings", label: "Settings", page: Settings },
     { path: "backup", label: "Backup", page: Backup },
     { path: "audit", label: "Audit log", page: Audit },
   ] },
@@ -98,12 +114,14 @@ export const SECTIONS = [
 
 /**
  * The views of a user who is limited to fleets.
- * @type {typeof SECTIONS}
+ * @type {Section[]}
  */
 export const FLEET_SECTIONS = [
-  { title: "Monitor", views: [
+  { title: "Fleets", views: [
     { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
-    { path: "alerts", label: "Alerts", page: Alerts },
     { path: "clients", label: "Devices", page: Fleets, detail: Device, unlisted: true },
+  ] },
+  { title: "Alerts", views: [
+    { path: "alerts", label: "Alerts", page: Alerts },
   ] },
 ];

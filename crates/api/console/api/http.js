@@ -75,7 +75,7 @@ export async function open(path, { method = "GET", body, signal, headers = {}, c
     const outcome = method === "GET" ? "" : " The change may still have been made.";
     throw new ApiError(0, "unreachable", `The node ${error.name === "TimeoutError" ? "did not respond in time" : "cannot be reached"}.${outcome}`);
   });
-  const isDryRun = path.startsWith("dry-run/") || Object(body).dry_run;
+  const isDryRun = path.startsWith("dry-run/") || (method === "POST" && path === "rules/test") || Object(body).dry_run;
   if (response.ok && method !== "GET" && !isDryRun) lastFindings.set(JSON.parse(response.headers.get("Rollcall-Findings") ?? "[]"));
   if (response.ok) return response;
   if (response.status === 401 && credential && credential === session.value.credential) {

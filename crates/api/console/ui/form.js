@@ -6,8 +6,8 @@ import { Fields } from "./fields.js";
 import { Button, ErrorNotice } from "./parts.js";
 import { html, useEffect, useRef, useState } from "./preact.js";
 
-/** A filter applies once typing has paused for this long. */
-const TYPING_PAUSE_MS = 300;
+/** A filter or a check runs once typing has paused for this long. */
+export const TYPING_PAUSE_MS = 300;
 
 /**
  * Returns a submit handler that runs `action`, at most once at a time, and the state of the last run.

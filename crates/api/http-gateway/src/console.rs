@@ -8,7 +8,7 @@ use actix_http::{
     Method, Request, Response, StatusCode,
     header::{
         CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH,
-        REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+        LOCATION, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
     },
 };
 use bytes::Bytes;
@@ -23,6 +23,9 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The file served at `/`.
 const INDEX_PAGE: &str = "/console/index.html";
+
+/// The target of the menu's link to the manual.
+const MANUAL_URL: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/tree/HEAD/docs");
 
 /// Forbids external resources, inline scripts and styles, embedding in frames, and form submission.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -42,6 +45,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "icon.svg" SVG,
     "index.html" HTML,
     "main.js" SCRIPT,
+    "navigation.js" SCRIPT,
     "router.js" SCRIPT,
     "shell.js" SCRIPT,
     "theme.js" SCRIPT,
@@ -69,6 +73,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "ui/message.js" SCRIPT,
     "ui/parts.js" SCRIPT,
     "ui/preact.js" SCRIPT,
+    "ui/sql.js" SCRIPT,
     "ui/store.js" SCRIPT,
     "ui/stream_status.js" SCRIPT,
     "ui/table.js" SCRIPT,
@@ -91,6 +96,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/access/policy_preview.js" SCRIPT,
     "views/access/tokens.js" SCRIPT,
     "views/access/users.js" SCRIPT,
+    "views/alarm_links.js" SCRIPT,
     "views/alarms.js" SCRIPT,
     "views/clients/bulk.js" SCRIPT,
     "views/clients/call_form.js" SCRIPT,
@@ -133,6 +139,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/integration/schema_fields.js" SCRIPT,
     "views/integration/sink.js" SCRIPT,
     "views/integration/source.js" SCRIPT,
+    "views/integration/statement_field.js" SCRIPT,
     "views/integration/warnings.js" SCRIPT,
     "views/messages/history.js" SCRIPT,
     "views/messages/message_trace.js" SCRIPT,
@@ -170,6 +177,7 @@ pub(crate) fn respond(request: &Request) -> Option<Response<Bytes>> {
         "/" => INDEX_PAGE,
         // The index page uses links relative to the root, so it is served only at `/`.
         INDEX_PAGE => return None,
+        "/console/manual" => return Some(redirect_to_manual()),
         path => path,
     };
     let file = STATIC_FILES.iter().find(|file| file.path == path)?;
@@ -188,6 +196,12 @@ pub(crate) fn respond(request: &Request) -> Option<Response<Bytes>> {
         headers.insert(name.clone(), HeaderValue::from_static(value));
     }
     Some(response)
+}
+
+fn redirect_to_manual() -> Response<Bytes> {
+    let mut response = Response::with_body(StatusCode::SEE_OTHER, Bytes::new());
+    response.headers_mut().insert(LOCATION, HeaderValue::from_static(MANUAL_URL));
+    response
 }
 
 const RESPONSE_HEADERS: &[(HeaderName, &str)] = &[
@@ -260,6 +274,23 @@ mod tests {
                 assert!(on_disk(path).with_file_name(&wanted).is_file(), "{path} imports {wanted}");
             }
         }
+    }
+
+    #[test]
+    fn each_alarm_links_to_a_page() {
+        let links = fs::read_to_string(on_disk("/console/views/alarm_links.js")).unwrap();
+        for kind in rollcall_contracts::AlarmKind::ALL {
+            assert!(links.contains(&format!("\n  {}: ", kind.name())), "{kind:?} has no link");
+        }
+    }
+
+    #[test]
+    fn the_manual_link_redirects_to_an_absolute_url() {
+        let mut request = Request::new();
+        request.head_mut().uri = actix_http::Uri::from_static("/console/manual");
+        let response = respond(&request).unwrap();
+        assert_eq!(response.status(), StatusCode::SEE_OTHER);
+        assert!(response.headers().get(LOCATION).unwrap().as_bytes().starts_with(b"https://"));
     }
 
     #[test]

@@ -38,7 +38,7 @@ export function Client({ name: id }) {
         <div class="columns">${connectionCard(details)}${sessionCard(details)}</div>
         <${Timeline} id=${id} recent=${details.connections} online=${online} />
         ${subscriptionsCard(details)}
-        <${Card} title="Denials" id="denials">${denialTable(details.refusals, false)}<//>`)}
+        <${Card} title="Rejections" id="denials">${denialTable(details.refusals, false)}<//>`)}
       <${CallForm} key=${id} id=${id} />
       <${PacketTrace} clientId=${id} />
     <//>`;

@@ -25,14 +25,14 @@ export function denialTable(refusals, withClient) {
     ["Address", ({ address }) => code(address), "nowrap"],
     ["Count", ({ times }) => number(times), "number"],
   ];
-  return table(refusals, { label: "Denials", empty: "No recent denials.", columns: columns.filter(([title]) => withClient || title !== "Client id") });
+  return table(refusals, { label: "Rejections", empty: "No recent rejections.", columns: columns.filter(([title]) => withClient || title !== "Client id") });
 }
 
 /** @param {Route} route */
 export function Denials({ params }) {
   const loaded = useQuery(`refusals${query({ text: params.text, limit: DENIALS_MAX })}`);
   return html`
-    <${Page} title="Denials" intro="What the nodes rejected recently, and why. Repeats are counted in one row.">
+    <${Page} title="Rejections" intro="What the nodes rejected recently, and why. Repeats are counted in one row.">
       <${Card}>
         <${Filters} fields=${[{ name: "text", label: "Client id, user, address or topic contains" }]} params=${params} />
         ${whenLoaded(loaded, ({ refusals, unanswered }) => html`

@@ -64,7 +64,7 @@ export function Clients({ params }) {
     ...(params.changed === "between" ? RANGE_FIELDS : []),
   ];
   return html`
-    <${Page} title="Clients" intro="A client that was never accepted is listed under Denials.">
+    <${Page} title="Clients" intro="A client that was never accepted is listed under Rejections.">
       <${Card}>
         <${Filters} fields=${filters} params=${params} />
         ${pagedTable(pages, {

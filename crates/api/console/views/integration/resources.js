@@ -18,7 +18,8 @@ const SUMMARY_CHARS_MAX = 300;
 
 /** @param {Values} resource */
 function summary(resource) {
-  const text = JSON.stringify({ ...resource, name: undefined, revision: undefined, warnings: undefined });
+  // The spaces let a line break between values.
+  const text = JSON.stringify({ ...resource, name: undefined, revision: undefined, warnings: undefined }, null, 1).replace(/\n */g, " ");
   return code(text.length > SUMMARY_CHARS_MAX ? `${text.slice(0, SUMMARY_CHARS_MAX)}…` : text);
 }
 

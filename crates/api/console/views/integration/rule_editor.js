@@ -1,16 +1,17 @@
 // Edits a rule, next to a panel that runs its statement on a sample message.
 
-import { CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
+import { ApiError, CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
 import { ONCE, useLoad, useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { Fields, QOS_FIELD } from "../../ui/fields.js";
-import { SubmitRow, useSubmit } from "../../ui/form.js";
+import { SubmitRow, TYPING_PAUSE_MS, useSubmit } from "../../ui/form.js";
 import { Button, Card, Page, badge, code, whenLoaded } from "../../ui/parts.js";
-import { html, useState } from "../../ui/preact.js";
+import { html, useEffect, useState } from "../../ui/preact.js";
 import { toast } from "../../ui/toast.js";
 import { parseProperties } from "../messages/publish_form.js";
 import { editResource } from "./resource_form.js";
 import { RULE_TEMPLATES } from "./rule_templates.js";
+import { StatementField, focusStatement } from "./statement_field.js";
 import { warningNotices } from "./warnings.js";
 
 const NEW_RULE = { value: { sql: RULE_TEMPLATES.messages.sql, dialect: RULE_TEMPLATES.messages.dialect, sinks: [], enabled: true }, headers: CREATE_ONLY };
@@ -40,24 +41,46 @@ export function RuleEditor({ name }) {
     <${Page} title=${name || "Create rule"} parent=${["rules", "Rules"]}>${whenLoaded(loaded, (stored) => html`<${Editor} existing=${name} stored=${stored} />`)}<//>`;
 }
 
+/** @typedef {Pick<Api.Rule, "sql" | "dialect" | "warnings"> & { error?: string }} Check */
+
+/** @type {(sql: string, dialect: Api.Rule["dialect"], signal?: AbortSignal) => Promise<Check>} */
+async function checkStatement(sql, dialect, signal) {
+  try {
+    // Warnings do not depend on the message. No wildcard selects this topic, so the statement cannot fail on it.
+    const { warnings } = await request("rules/test", { method: "POST", signal, body: { sql, dialect, message: { topic: "$sample" } } });
+    return { sql, dialect, warnings };
+  } catch (error) {
+    if (error instanceof ApiError && error.code === "invalid_statement") return { sql, dialect, error: error.message };
+    throw error;
+  }
+}
+
 /** @param {{ existing: string, stored: { value: Api.Rule, headers: Record<string, string> } }} props */
 function Editor({ existing, stored }) {
   const [values, setValues] = useState(stored.value);
   // The ETag must stay that of the version which the form started from.
   const [headers] = useState(stored.headers);
   const { data: sinks } = useQuery("sinks");
-  const [checked, setChecked] = useState({ sql: stored.value.sql, dialect: stored.value.dialect, warnings: stored.value.warnings });
+  const [checked, setChecked] = useState(/** @type {Check} */ (stored.value));
   const dialect = values.dialect || undefined;
   const isChecked = checked.sql === values.sql && checked.dialect === dialect;
   const shownWarnings = isChecked ? checked.warnings : undefined;
   const template = Object.keys(RULE_TEMPLATES).find((name) => RULE_TEMPLATES[name].sql === values.sql);
+  useEffect(() => {
+    if (isChecked || !values.sql.trim()) return;
+    const controller = new AbortController();
+    // If the request fails, Save repeats it and reports the failure.
+    const timer = setTimeout(() => checkStatement(values.sql, dialect, controller.signal).then(setChecked, () => {}), TYPING_PAUSE_MS);
+    return () => {
+      clearTimeout(timer);
+      controller.abort();
+    };
+  }, [values.sql, dialect, isChecked]);
   const form = useSubmit(async () => {
-    if (!isChecked) {
-      // Warnings do not depend on the message. No wildcard selects this topic, so the statement cannot fail on it.
-      const test = await request("rules/test", { method: "POST", body: { sql: values.sql, dialect, message: { topic: "$sample" } } });
-      setChecked({ sql: values.sql, dialect, warnings: test.warnings });
-      if (test.warnings?.length) return;
-    }
+    const check = isChecked ? checked : await checkStatement(values.sql, dialect);
+    setChecked(check);
+    if (check.error) return focusStatement();
+    if (!isChecked && check.warnings?.length) return;
     const { warnings } = await request(`rules/${segment(values.name ?? "")}`, { method: "PUT", headers, body: { ...values, dialect } });
     // The list shows the warnings.
     toast(`Saved rule ${values.name}${warnings?.length ? " with warnings" : ""}.`);
@@ -65,8 +88,6 @@ function Editor({ existing, stored }) {
   });
   /** @type {Field[]} */
   const fields = [
-    { name: "name", label: "Name", required: true, disabled: Boolean(existing) },
-    { name: "sql", label: "Statement", type: "textarea", rows: 7, required: true, hint: 'For example: SELECT payload.temp AS t, clientid FROM "sensors/#" WHERE payload.temp > 30' },
     DIALECT_FIELD,
     { name: "sinks", label: "Sinks", type: "checks", options: sinks?.items.map(({ name }) => name), hint: sinks?.items.length === 0 ? "A rule needs at least one sink." : undefined },
     { name: "remark", label: "Remark" },
@@ -78,8 +99,10 @@ function Editor({ existing, stored }) {
         <form class="stack" onSubmit=${form.submit}>
           ${!existing && html`
             <${Fields} fields=${[TEMPLATE_FIELD]} values=${{ template }} onChange=${(chosen) => setValues({ ...values, sql: RULE_TEMPLATES[chosen.template]?.sql ?? "", dialect: RULE_TEMPLATES[chosen.template]?.dialect })} />`}
-          <${Fields} fields=${fields} values=${values} onChange=${setValues} />
+          <${Fields} fields=${[{ name: "name", label: "Name", required: true, disabled: Boolean(existing) }]} values=${values} onChange=${setValues} />
+          <${StatementField} sql=${values.sql} dialect=${dialect} error=${isChecked ? checked.error : undefined} onChange=${(sql) => setValues({ ...values, sql })} />
           <div role="status" class="stack">${warningNotices(shownWarnings)}</div>
+          <${Fields} fields=${fields} values=${values} onChange=${setValues} />
           <${SubmitRow} ...${form} label=${shownWarnings?.length ? "Save with warnings" : "Save"} needs="admin" />
         </form>
       <//>

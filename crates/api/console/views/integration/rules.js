@@ -5,8 +5,9 @@ import { useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { number } from "../../ui/format.js";
-import { Button, Card, ErrorNotice, Page, badge, code, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { Button, Card, ErrorNotice, Page, badge, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
+import { highlightSql } from "../../ui/sql.js";
 import { table } from "../../ui/table.js";
 import { warningNotices } from "./warnings.js";
 
@@ -32,7 +33,7 @@ export function Rules() {
           columns: [
             ["Name", ({ name }) => html`<a href=${href("rules", name)}>${name}</a>`],
             ["State", ({ enabled }) => (enabled ? badge("good", "Enabled") : badge("plain", "Disabled"))],
-            ["Statement", ({ name, sql, dialect, warnings }) => [dialect && badge("plain", dialect), " ", code(sql), warningNotices(warnings), lastError(name)], "wide"],
+            ["Statement", ({ name, sql, dialect, warnings }) => [dialect && badge("plain", dialect), " ", html`<code>${highlightSql(sql, dialect)}</code>`, warningNotices(warnings), lastError(name)], "wide"],
             ["Sinks", ({ sinks }) => sinks.map((sink) => html`<div><a href=${href("sinks", sink)}>${sink}</a></div>`)],
             ["Matched", count("matched"), "number"],
             ["Filtered", count("filtered"), "number"],
