@@ -52,7 +52,7 @@ pub(crate) struct PendingRoutes {
     /// Set if one of the filters is new in the session's inbox group.
     group: Option<InboxGroup>,
     /// Set once the filters are announced ahead of their subscriptions.
-    announcer: Option<Arc<dyn RouteAnnouncer>>,
+    announcer: Option<(Arc<dyn RouteAnnouncer>, bool)>,
 }
 
 impl NewRoutes {
@@ -151,9 +151,12 @@ impl PendingRoutes {
     /// With filtered feeds, only a route makes this node read the matching wills, and reconnects wait for it.
     async fn announce(&mut self) -> bool {
         let Some(routes) = self.owner.subscriptions.route_announcer() else { return true };
-        self.filters.iter().for_each(|filter| routes.route_added(filter, false));
-        self.announcer = Some(routes.clone());
-        if self.filters.iter().all(|filter| routes.is_acknowledged(filter, None)) {
+        let are_known = |filters: &[String]| filters.iter().all(|filter| routes.is_acknowledged(filter, None));
+        // A known route is only held, in case its other subscribers leave. Widening it would need an announcement.
+        let qos_0_only = self.group.is_none() && are_known(&self.filters);
+        self.filters.iter().for_each(|filter| routes.route_added(filter, qos_0_only));
+        self.announcer = Some((routes.clone(), qos_0_only));
+        if are_known(&self.filters) {
             return true;
         }
         // Other subscribers must not rely on these routes before a catch-up that follows their acknowledgement.
@@ -166,8 +169,8 @@ impl PendingRoutes {
 
 impl Drop for PendingRoutes {
     fn drop(&mut self) {
-        if let Some(routes) = &self.announcer {
-            self.filters.iter().for_each(|filter| routes.route_removed(filter, false));
+        if let Some((routes, qos_0_only)) = &self.announcer {
+            self.filters.iter().for_each(|filter| routes.route_removed(filter, *qos_0_only));
         }
         let mut pending = self.owner.pending.lock();
         pending.filters.remove_all(&self.number);
