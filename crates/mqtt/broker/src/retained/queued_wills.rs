@@ -3,9 +3,13 @@
 use parking_lot::Mutex;
 use rollcall_types::PartitionId;
 use std::collections::BTreeSet;
+use tokio::sync::Notify;
 
 #[derive(Default)]
-pub struct QueuedWills(Mutex<State>);
+pub struct QueuedWills {
+    state: Mutex<State>,
+    pub serving_started: Notify,
+}
 
 #[derive(Default)]
 struct State {
@@ -17,12 +21,12 @@ impl QueuedWills {
     /// Returns the number of due wills that the store's queues did not accept.
     #[must_use]
     pub fn rejected_count(&self) -> u64 {
-        self.0.lock().rejected
+        self.state.lock().rejected
     }
 
     /// Records a repair of the partition's wills that began at this [`Self::rejected_count`].
     pub fn record_repaired(&self, partition: PartitionId, rejected: u64) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.rejected == rejected {
             state.complete.insert(partition);
         }
@@ -30,17 +34,17 @@ impl QueuedWills {
 
     /// Records that this node may skip wills of the partition, for example as a follower.
     pub fn record_incomplete(&self, partition: PartitionId) {
-        self.0.lock().complete.remove(&partition);
+        self.state.lock().complete.remove(&partition);
     }
 
     pub(crate) fn record_rejected(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.rejected += 1;
         state.complete.clear();
     }
 
     pub(crate) fn is_complete(&self, partition: PartitionId) -> bool {
-        self.0.lock().complete.contains(&partition)
+        self.state.lock().complete.contains(&partition)
     }
 }
 

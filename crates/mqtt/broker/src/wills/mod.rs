@@ -230,6 +230,7 @@ impl Wills {
     /// Lets this node dispatch wills as a follower. Its replicas must have caught up, and its peers must know its lease.
     pub fn start_standby(&self, incarnation: Incarnation) {
         self.failover.start(incarnation);
+        self.queued_for_store().serving_started.notify_waiters();
     }
 
     /// Leaves further wills to the other replicas, and reports the dispatched ones so that they are not repeated.

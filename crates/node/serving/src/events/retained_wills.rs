@@ -82,7 +82,14 @@ impl Repair {
                 Some((_, rejected)) if self.leading_term() == term => queued.record_repaired(self.partition, rejected),
                 _ => queued.record_incomplete(self.partition),
             }
-            next_tick(LEADER_CHECK_INTERVAL).await;
+            // New subscriptions wait for a repair, so it must start at once.
+            let handle = self.replication.groups().handle(GroupId::partition(self.partition));
+            tokio::select! {
+                biased;
+                () = next_tick(LEADER_CHECK_INTERVAL) => {}
+                () = queued.serving_started.notified() => {}
+                Some(()) = async { handle?.until_leading_term_changes(term).await } => {}
+            }
         }
     }
 

@@ -199,6 +199,15 @@ impl GroupHandle {
         (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id.term)
     }
 
+    /// Waits until [`Self::leading_term`] differs from `term`. Returns `None` if Raft has stopped.
+    pub async fn until_leading_term_changes(&self, term: Option<u64>) -> Option<()> {
+        let mut changes = self.raft.server_metrics();
+        while self.leading_term() == term {
+            changes.changed().await.ok()?;
+        }
+        Some(())
+    }
+
     /// Returns the highest term of a vote that this node has saved or is saving.
     #[must_use]
     pub fn saved_term(&self) -> u64 {

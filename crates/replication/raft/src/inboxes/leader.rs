@@ -30,15 +30,9 @@ pub(crate) async fn run(
     hosted: Arc<HostedInboxes>,
     mut queue: mpsc::Receiver<PendingProposal>,
 ) {
-    let mut changes = hosted.handle().raft.server_metrics();
     loop {
         let term = hosted.handle().leading_term();
-        let term_over = async {
-            while hosted.handle().leading_term() == term {
-                changes.changed().await.ok()?;
-            }
-            Some(())
-        };
+        let term_over = hosted.handle().until_leading_term_changes(term);
         let duties = async {
             match term {
                 Some(term) => lead(&groups, group, &hosted, term, &mut queue).await,

@@ -1,6 +1,6 @@
 //! A will precedes the messages of the client's next connection, although only the nodes that need it are awaited.
 
-use rollcall_contracts::mutants::Mutant;
+use rollcall_contracts::{RetainedPosition, RetainedStore as _, mutants::Mutant};
 use rollcall_proto::Kind;
 use rollcall_test_simulation::script::{Calls, Check, Client, Cluster, Connect, Rule, Setup, catches, ensure, passes};
 use rollcall_types::{NodeId, PartitionId, QoS};
@@ -545,12 +545,17 @@ fn a_new_leader_retains_a_missed_will_unless_the_client_is_back_or_the_topic_has
         let returned = c.connect(5, Connect::clean("b"));
         retain(c, &returned, "status/b", "back");
         retain(c, &returned, "status/c", "replaced");
-        let before = watch(c, 4, "status/+");
-        c.expect_payloads(&before, &["online", "back", "replaced"])?;
+        let stored = c.call(4, |member| async move {
+            member.replication.retained().matching("status/a", RetainedPosition::default()).await.unwrap()
+        });
+        ensure(*stored.messages[0].payload == *b"online", "the leader did not miss the will")?;
+        let before = c.connect(4, Connect::clean("early"));
+        c.subscribe(&before, "status/+", QOS);
         c.kill(leader);
         c.wait_until_fenced(leader);
         c.run(4000);
         let after = watch(c, 4, "status/+");
+        c.expect_payloads(&before, &["offline", "back", "replaced"])?;
         c.expect_payloads(&after, &["offline", "back", "replaced"])
     });
 }
