@@ -110,7 +110,8 @@ pub(crate) async fn send_test(call: &Call<'_>, name: &str) -> Result<Response<By
 }
 
 /// Returns true if an alert rule has a part of a webhook, which must be deleted with it.
-pub(crate) fn has_parts(call: &Call<'_>, name: &str) -> Result<bool, Problem> {
+pub(crate) async fn has_parts(call: &Call<'_>, name: &str) -> Result<bool, Problem> {
+    call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
     call.read_state(|state| parts::keys(name).iter().any(|key| parts::is_part(state.resources(), key)))
 }
 

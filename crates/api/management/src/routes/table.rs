@@ -208,7 +208,7 @@ pub(crate) fn resource_routes(kind: &'static DynResourceKind) -> [Route; 4] {
         handler: Box::new(move |call, request, [name, _]| {
             Box::pin(async move {
                 let deletes_alert_rule = kind.path == AlertRuleKind::PATH && *request.method() == Method::DELETE;
-                if deletes_alert_rule && alert_webhooks::has_parts(call, &name)? {
+                if deletes_alert_rule && alert_webhooks::has_parts(call, &name).await? {
                     let response = alert_webhooks::delete_with_rule(call, request, &name).await;
                     return response.finish(request).await;
                 }
