@@ -10,7 +10,6 @@ use crate::{
     metrics::{INBOX_BYTES, INBOX_MESSAGES, INBOX_SESSIONS},
 };
 use futures_util::future::{join_all, join4};
-use openraft::async_runtime::watch::WatchReceiver as _;
 use rollcall_contracts::WhenWoken;
 use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_KIND};
 use rollcall_types::{InboxGroup, formats};
