@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::{CallError, PeerCall, PeerHandler, PeerLinks};
 use rollcall_mesh::{NextHop, PendingBatch, StreamTransport};
-use rollcall_proto::Kind;
+use rollcall_proto::{Kind, ONE_WAY};
 use rollcall_types::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -160,12 +160,18 @@ impl PeerLinks for Links {
         to: NodeId,
         kind: u32,
         group: u32,
-        _lane: u32,
+        lane: u32,
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
         let deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
-        self.begin_call(to, kind, group, Body::Call { payload, deadline_ms }, deadline).await
+        let body = Body::Call { payload, deadline_ms };
+        if lane & ONE_WAY != 0 {
+            // No call has the number 0, so the reply is dropped.
+            self.network.send(Packet { from: self.me, to, call: CallHeader { number: 0, kind, group }, body });
+            return Ok(Bytes::new());
+        }
+        self.begin_call(to, kind, group, body, deadline).await
     }
 
     async fn send_snapshot(
