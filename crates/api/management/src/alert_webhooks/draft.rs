@@ -106,6 +106,10 @@ impl<'a> Draft<'a> {
         Ok(is_changed)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
     pub(super) fn delete(&mut self, key: &ResourceKey) {
         self.push(key, ResourceChange::Delete(key.clone()));
     }

@@ -18,15 +18,28 @@ use crate::{
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use draft::Draft;
-use rollcall_api_model::{AlertSetup, AlertWebhook, AlertWebhooks, GivenAlertSetup};
+use rollcall_api_model::{AlertSetup, AlertWebhook, AlertWebhooks, ChangeAction, GivenAlertSetup, ManifestPlan};
 use rollcall_cluster::{Condition, ResourceKey, Resources};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_resources::{AlertRuleKind, DynResourceKind, ResourceKind as _, SinkKind, decode_json};
 use serde_json::Value;
 
 fn has_webhook(resources: &Resources, name: &str) -> bool {
-    resources.get(&ResourceKey::new(AlertRuleKind::PATH, name)).is_some()
-        && parts::keys(name).iter().all(|key| parts::is_part(resources, key))
+    parts::keys(name).iter().all(|key| parts::is_part(resources, key))
+}
+
+/// A prune touches only the chosen sections, so it can delete an alert rule without its webhook.
+pub(crate) fn warn_of_leftovers(resources: &Resources, report: &mut ManifestPlan) {
+    let deleted: Vec<_> =
+        report.changes.iter().filter(|one| one.action == ChangeAction::Delete).map(|one| &one.target).collect();
+    for name in deleted.iter().filter(|one| one.section == AlertRuleKind::PATH).map(|one| &one.name) {
+        if has_webhook(resources, name) && !deleted.iter().any(|one| one.section == SinkKind::PATH && one.name == *name)
+        {
+            let message =
+                format!("its webhook remains; prune its sink and rule too, or run `rollcall alerts remove {name}`");
+            report.warnings.push(rollcall_manifest::finding(AlertRuleKind::PATH, name, "", message));
+        }
+    }
 }
 
 /// Lists the webhooks of alert rules.
@@ -101,7 +114,7 @@ pub(crate) async fn set_up(
 )]
 pub(crate) async fn send_test(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, DetailedProblem> {
     let resources = Draft::new(call, name, &Condition::Always).await?.after;
-    if !has_webhook(&resources, name) {
+    if resources.get(&ResourceKey::new(AlertRuleKind::PATH, name)).is_none() || !has_webhook(&resources, name) {
         let detail = format!("there is no alert rule named {name:?} that has a webhook");
         return Err(DetailedProblem::new(UNKNOWN_RESOURCE, detail));
     }
@@ -115,7 +128,7 @@ pub(crate) async fn has_parts(call: &Call<'_>, name: &str) -> Result<bool, Probl
     call.read_state(|state| parts::keys(name).iter().any(|key| parts::is_part(state.resources(), key)))
 }
 
-/// Deletes an alert rule and its webhook.
+/// Deletes an alert rule and its webhook, or the webhook that a pruned alert rule has left.
 pub(crate) async fn delete_with_rule(
     call: &Call<'_>,
     request: &Request,
@@ -124,8 +137,14 @@ pub(crate) async fn delete_with_rule(
     let only_if = condition::from_request(request)?;
     mute_expiry::delete_expired(call).await?;
     let mut draft = Draft::new(call, name, &only_if).await?;
-    draft.delete(&ResourceKey::new(AlertRuleKind::PATH, name));
+    let key = ResourceKey::new(AlertRuleKind::PATH, name);
+    if draft.after.get(&key).is_some() {
+        draft.delete(&key);
+    }
     draft.delete_webhook();
+    if draft.is_empty() {
+        return Err(DetailedProblem::new(UNKNOWN_RESOURCE, format!("there is no alert rule named {name:?}")));
+    }
     draft.commit().await?;
     Ok(condition::no_content())
 }

@@ -4,7 +4,7 @@ use super::{
     context::{BUSY, offload, prepare_write, read_body},
     records,
 };
-use crate::{call::Call, resources::problems::DetailedProblem, sso_names};
+use crate::{alert_webhooks, call::Call, resources::problems::DetailedProblem, sso_names};
 use actix_http::Request;
 use rollcall_api_model::GivenManifest;
 use rollcall_cluster::AuditAction;
@@ -38,6 +38,7 @@ pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan
         call.record_audit(AuditAction::CompareSecrets, &keys.join(", "), &format!("resources: {}", keys.len())).await?;
     }
     call.read_state(|state| sso_names::reject_planned(state, &mut plan.report))?;
+    call.read_state(|state| alert_webhooks::warn_of_leftovers(state.resources(), &mut plan.report))?;
     if !given.discard_records {
         records::reject_stuck(call, &mut plan.report).await?;
     }

@@ -173,6 +173,9 @@ pub struct JoinArguments {
 
 #[derive(Args, Debug)]
 pub struct NodesArguments {
+    /// Only this node. `rollcall nodes show NAME` does the same.
+    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    pub(crate) node: Option<String>,
     /// Show each node's version, uptime, CPU, memory and disk instead.
     #[arg(long)]
     pub(crate) resources: bool,
@@ -243,7 +246,8 @@ pub enum UsersCommand {
     Show(NamedArguments),
     /// Create a user, or change its role or password.
     ///
-    /// With `--role`, an existing user keeps its password unless `--new-password` or its variable is set.
+    /// With `--role`, an existing user keeps its password unless you give one with `< FILE`, `--new-password` or its
+    /// variable. A pipe on standard input is then an error; add `< /dev/null` to change only the role.
     Set(Change<UserSetArguments>),
     /// Add a user.
     #[command(hide = true)]

@@ -238,7 +238,7 @@ fn test_connection(kind: &str, arguments: &ConnectionTestArguments) -> Result<()
     let api = Api::with_agent(&arguments.api, |url, ca_file| web_client::agent(url, ca_file, CONNECTION_TEST_TIMEOUT))?;
     let path = format!("{kind}/{}", encode_segment(&arguments.name));
     let body = match &arguments.file {
-        Some(file) => json_file::read_with_text(file)?.1,
+        Some(file) => json_file::read_resource(kind, file)?,
         None => api.read::<Value>(&path)?.to_string(),
     };
     let response = api.send(Method::Post, &format!("{path}/test"), &[], &body)?;

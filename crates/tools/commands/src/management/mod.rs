@@ -65,10 +65,10 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 /// Prints the cluster's members as the addressed node knows them.
 pub fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     if arguments.resources {
-        return node_status::resources(&arguments.api);
+        return node_status::resources(&arguments.api, arguments.node.as_deref());
     }
     let api = Api::new(&arguments.api)?;
-    let body = api.get("nodes")?;
+    let body = node_status::select(api.get("nodes")?, "name", arguments.node.as_deref())?;
     if arguments.api.json_lines {
         let list: Received<Nodes> =
             serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;

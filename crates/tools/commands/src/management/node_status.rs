@@ -12,7 +12,7 @@ use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
 pub struct SettingsArguments {
@@ -23,8 +23,22 @@ pub struct SettingsArguments {
     api: ManagementArguments,
 }
 
-fn read_statuses(arguments: &ManagementArguments) -> Result<Received<NodeStatuses>, Failure> {
-    let list: Received<NodeStatuses> = Api::new(arguments)?.read("node-status")?;
+/// Reduces a response to the node whose `field` is `name`, if a name is given.
+pub(super) fn select(body: Vec<u8>, field: &str, name: Option<&str>) -> Result<Vec<u8>, Failure> {
+    let Some(name) = name else { return Ok(body) };
+    let mut list: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let node = list["nodes"].as_array().and_then(|nodes| nodes.iter().find(|node| node[field] == name)).cloned();
+    let node =
+        node.ok_or_else(|| Failure::new(format!("node {name:?} is not listed; `rollcall nodes` shows all members")))?;
+    list["nodes"] = Value::Array(vec![node]);
+    Ok(list.to_string().into_bytes())
+}
+
+fn read_statuses(arguments: &ManagementArguments, name: Option<&str>) -> Result<Received<NodeStatuses>, Failure> {
+    let api = Api::new(arguments)?;
+    let body = select(api.get("node-status")?, "node", name)?;
+    let list: Received<NodeStatuses> =
+        serde_json::from_slice(&body).map_err(|error| Failure::new(format!("{}: {error}", api.base)))?;
     for node in &list.body.unanswered {
         output::print_stderr(format_args!(
             "{} is not listed: it did not respond, or runs an older release",
@@ -34,8 +48,8 @@ fn read_statuses(arguments: &ManagementArguments) -> Result<Received<NodeStatuse
     Ok(list)
 }
 
-pub(super) fn resources(arguments: &ManagementArguments) -> Result<(), Failure> {
-    let list = read_statuses(arguments)?;
+pub(super) fn resources(arguments: &ManagementArguments, name: Option<&str>) -> Result<(), Failure> {
+    let list = read_statuses(arguments, name)?;
     if arguments.json {
         return list.print_json(arguments.json_lines);
     }
@@ -62,7 +76,7 @@ fn usage(used: Option<u64>, total: Option<u64>) -> String {
 
 pub fn listeners(arguments: &ListArguments) -> Result<(), Failure> {
     let (mut rows, mut objects) = (Vec::new(), Vec::new());
-    for NodeStatus { node, listeners, .. } in read_statuses(&arguments.api)?.body.nodes {
+    for NodeStatus { node, listeners, .. } in read_statuses(&arguments.api, None)?.body.nodes {
         for listener in listeners {
             let [tls, accepting] = [listener.tls, listener.accepting].map(|is| if is { "yes" } else { "no" });
             rows.push(cells(&[
@@ -95,4 +109,16 @@ pub fn settings(arguments: &SettingsArguments) -> Result<(), Failure> {
 
 fn setting_row(setting: &NodeSetting) -> Vec<String> {
     cells(&[&setting.key, &optional(setting.value.as_ref()), &setting.origin])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_selects_one_node_or_fails() {
+        let selected = |name| select(br#"{"nodes":[{"name":"a"},{"name":"b"}]}"#.to_vec(), "name", Some(name));
+        assert_eq!(selected("b").unwrap(), br#"{"nodes":[{"name":"b"}]}"#);
+        assert!(selected("c").is_err());
+    }
 }

@@ -180,7 +180,7 @@ fn set(
     kind: &str,
     Change { of: SetArguments { resource, file }, dry_run }: &Change<SetArguments>,
 ) -> Result<(), Failure> {
-    let (_, body) = json_file::read_with_text(file)?;
+    let body = json_file::read_resource(kind, file)?;
     let api = connect(kind, &resource.api)?;
     if *dry_run {
         return dry_run_put(&resource.api, &resource.path(kind), &[], &body);

@@ -19,7 +19,11 @@ use rollcall_terminal::{
 };
 use rollcall_text_files::{SecretFile, secret_warning};
 use serde_json::json;
-use std::io::{self, BufRead as _, Read as _};
+use std::{
+    fs::File,
+    io::{self, BufRead as _, Read as _, Seek as _},
+    os::{fd::AsFd as _, unix::fs::FileTypeExt as _},
+};
 
 /// The number of users per request.
 const PAGE_SIZE: u64 = 1000;
@@ -83,7 +87,7 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
         Err(failure) if matches!(failure.messages(), [why] if why.starts_with("404:")) => false,
         Err(failure) => return Err(failure),
     };
-    let keeps_password = exists && role.is_some() && arguments.new.new_password.is_none();
+    let keeps_password = exists && role.is_some() && arguments.new.new_password.is_none() && !stdin_has_password()?;
     let password = if keeps_password { None } else { Some(password(&arguments.new)?) };
     let body = json!(GivenUser { role, password: password.clone(), ..GivenUser::default() }).to_string();
     if *dry_run {
@@ -101,6 +105,26 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
         (true, true) => format!("{name} has role {role}; the password is unchanged"),
     };
     output::print_result(arguments.api.json, &user.json, sentence)
+}
+
+fn stdin_has_password() -> Result<bool, Failure> {
+    let found = io::stdin().as_fd().try_clone_to_owned().and_then(|input| has_password(&File::from(input)));
+    found.map_err(|error| Failure::io("cannot read standard input", &error))?.ok_or_else(|| {
+        Failure::new(
+            "the user exists, and the pipe on standard input may or may not hold a password; nothing was changed. \
+             To keep the password, add `< /dev/null`. To change it, use `< FILE` or ROLLCALL_NEW_PASSWORD, or omit --role",
+        )
+    })
+}
+
+/// Returns `None` for a pipe or socket, because reading it could block forever or take a line from a shell's loop.
+/// A file that is partly read belongs to such a loop.
+fn has_password(mut input: &File) -> io::Result<Option<bool>> {
+    let metadata = input.metadata()?;
+    if metadata.is_file() {
+        return Ok(Some(metadata.len() > 0 && input.stream_position()? == 0));
+    }
+    Ok(metadata.file_type().is_char_device().then_some(false))
 }
 
 fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
@@ -174,4 +198,22 @@ fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {
     let text = SecretFile::read(&line[..]).map_err(|why| format!("cannot read standard input: {why}"))?;
     let missing = "no password given; use --new-password, ROLLCALL_NEW_PASSWORD or a line on standard input";
     text.secret().map_err(|_| Failure::new(missing))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unread_file_replaces_a_password_and_a_pipe_is_ambiguous() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        assert_eq!(has_password(file.as_file()).unwrap(), Some(false));
+        std::fs::write(file.path(), "a\nb\n").unwrap();
+        assert_eq!(has_password(file.as_file()).unwrap(), Some(true));
+        file.read_exact(&mut [0; 2]).unwrap();
+        assert_eq!(has_password(file.as_file()).unwrap(), Some(false));
+        assert_eq!(has_password(&File::open("/dev/null").unwrap()).unwrap(), Some(false));
+        let (reader, _writer) = io::pipe().unwrap();
+        assert_eq!(has_password(&File::from(std::os::fd::OwnedFd::from(reader))).unwrap(), None);
+    }
 }

@@ -25,7 +25,9 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     cluster.connect(1, "truck-1").disconnect().unwrap();
 
     run(&set, 1, "401 Unauthorized");
-    run(&set.replace("http:", "ftp:"), 1, "url");
+    run(&set.replace("http:", "ftp:"), 1, "--webhook");
+    run(&set.replace("://", "://a:b@"), 1, "--header");
+    run(&set, 1, "--no-test");
     run(&format!("{set} --header X-Key:hidden --dry-run"), 0, "nothing was changed");
     assert_eq!(counts(), [0; 4]);
 
@@ -39,12 +41,24 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     run(&set.replace("truck-*", "van-*"), 1, "already exists");
     run("set down --fleet trucks --offline-for 1h", 0, "is stored");
     run("show down", 0, &target.url());
+    run("show down", 0, "pending, 0 dead letters");
     run("test down", 0, "accepted");
     assert_eq!(received(1), ["Test of alert rule down"]);
 
     run("set down --fleet trucks --offline-for 1h --no-webhook", 0, "is stored");
     run("test down", 1, "404");
     run(&format!("{set} --no-test"), 0, "is stored\n");
+    run("remove down", 0, "is removed");
+    assert_eq!(counts(), [1, 0, 0, 0]);
+
+    // The webhook of a pruned rule is reported, is not inherited, and can be removed.
+    run(&format!("{set} --no-test"), 0, "is stored");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "[alert-rules]").unwrap();
+    let prune = ["apply", file.path().to_str().unwrap(), "--prune=alert-rules"];
+    let (exit, text) = outcome(cli(&cluster, (0, ADMIN), &prune).output());
+    assert!(exit == Some(0) && text.contains("its webhook remains"), "{text}");
+    run("set down --fleet trucks --offline-for 1h", 1, "--no-webhook");
     run("remove down", 0, "is removed");
     assert_eq!(counts(), [1, 0, 0, 0]);
 

@@ -16,7 +16,8 @@ use crate::{
     utc::utc,
 };
 use clap::{ArgGroup, Args, Subcommand};
-use rollcall_api_model::{Alert, AlertPage, AlertWebhooks};
+use rollcall_api_model::{Alert, AlertPage, AlertWebhooks, SinkStatus};
+use rollcall_client::http::encode_segment;
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::{Value, json};
 
@@ -177,7 +178,9 @@ fn rules(arguments: &ManagementArguments) -> Result<(), Failure> {
 }
 
 fn set(arguments: &RuleArguments, dry_run: bool) -> Result<(), Failure> {
-    match arguments.destination.setup(arguments.body(), arguments.selector.body()?)? {
+    let setup = arguments.destination.setup(arguments.body(), arguments.selector.body()?)?;
+    arguments.destination.reject_leftover(&arguments.rule)?;
+    match setup {
         Some(setup) => webhook::set_up(&arguments.rule, setup, dry_run),
         None => RULES.put(&arguments.rule, arguments.body(), dry_run),
     }
@@ -190,13 +193,29 @@ fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
     if let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") {
         rule["webhook"] = json!(webhooks.iter().find(|one| one.rule == *name).map(|one| &one.url));
     }
+    let path = format!("sinks/{}/status", encode_segment(name));
+    let status = rule["webhook"].is_string().then(|| node.read::<SinkStatus>(&path));
+    if let Some(status) = &status {
+        rule["webhook_status"] = json!(status.as_ref().ok());
+    }
     if api.json {
         return output::json(rule);
     }
     let mut rows = vec![cells(&[&"name", name]), cells(&[&"fleet", &text(&rule["fleet"])])];
     rows.push(cells(&[&"condition", &condition(&rule)]));
     rows.extend(rule.get("webhook").map(|url| cells(&[&"webhook", &optional(url.as_str())])));
+    rows.extend(status.map(|status| cells(&[&"delivery", &delivery(status)])));
     output::print(output::table(&["", ""], &rows, &mut Vec::new(), false))
+}
+
+fn delivery(status: Result<SinkStatus, Failure>) -> String {
+    match status {
+        Ok(SinkStatus { state, pending, dead, dropped, error, .. }) => {
+            let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+            format!("{state}, {pending} pending, {dead} dead letters, {} dropped{error}", dropped.spool_full)
+        }
+        Err(failure) => format!("unknown: {}", failure.messages().join("; ")),
+    }
 }
 
 fn condition(rule: &Value) -> String {

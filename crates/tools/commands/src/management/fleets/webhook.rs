@@ -3,7 +3,7 @@
 use super::definition::{NameArguments, RULES};
 use crate::management::{Api, CONNECTION_TEST_TIMEOUT, Method, findings::dry_run_put, resources::print_warnings};
 use clap::Args;
-use rollcall_api_model::{AlertSetup, GivenAlertSetup, GivenWebhook};
+use rollcall_api_model::{AlertSetup, AlertWebhooks, GivenAlertSetup, GivenWebhook};
 use rollcall_terminal::{
     failure::Failure,
     output::{self, printable},
@@ -28,6 +28,22 @@ pub(super) struct WebhookArguments {
 }
 
 impl WebhookArguments {
+    /// A prune can leave a webhook behind, and a new rule must not post to its URL unnoticed.
+    pub(super) fn reject_leftover(&self, NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
+        if self.webhook.is_some() || self.no_webhook {
+            return Ok(());
+        }
+        let node = Api::new(api)?;
+        // An older node has no such list.
+        let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") else { return Ok(()) };
+        let is_missing = |failure: Failure| failure.messages().iter().any(|why| why.starts_with("404:"));
+        if webhooks.iter().any(|one| one.rule == *name) && node.get(&RULES.path_of(name)).is_err_and(is_missing) {
+            let advice = "add --webhook URL, or --no-webhook to remove it";
+            return Err(Failure::new(format!("the webhook of a removed alert rule {name:?} still exists; {advice}")));
+        }
+        Ok(())
+    }
+
     /// Returns `None` if only the rule changes, which nodes of earlier releases can do too.
     pub(super) fn setup(&self, rule: Value, fleet: Option<Value>) -> Result<Option<GivenAlertSetup>, Failure> {
         let headers = Some(read_headers(&self.header).map_err(Failure::new)?).filter(|all| !all.is_empty());
@@ -48,13 +64,34 @@ fn read_headers(options: &[String]) -> Result<BTreeMap<String, String>, String> 
         };
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let header = line.split_once(':').filter(|(_, value)| !value.trim().is_empty());
-            let (name, value) = header.ok_or("--header: write each header as `Name: value`")?;
+            let (name, value) =
+                header.ok_or("--header: write each header as `Name: value`, or name a file as `@FILE`")?;
             if headers.insert(name.trim().to_ascii_lowercase(), value.trim().to_owned()).is_some() {
                 return Err("--header: two headers have the same name".to_owned());
             }
         }
     }
+    // The sink sets this header itself.
+    if let Some(value) = headers.remove("content-type")
+        && !value.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json")
+    {
+        return Err("--header: notifications are JSON, so Content-Type can only be application/json".to_owned());
+    }
     Ok(headers)
+}
+
+/// The node's errors name the fields of a sink, but this command has options instead.
+fn with_options(failure: &Failure) -> Failure {
+    let reword = |message: &String| {
+        if message.contains("the test notification failed") {
+            return format!("{message}; add --no-test to store the webhook without a test");
+        }
+        message
+            .replace("use the fields username and password", "use --header 'Authorization: Basic BASE64'")
+            .replace("422: url:", "422: --webhook:")
+            .replace("422: headers:", "422: --header:")
+    };
+    Failure::from_messages(failure.messages().iter().map(reword).collect::<Vec<String>>())
 }
 
 pub(super) fn set_up(rule: &NameArguments, mut setup: GivenAlertSetup, dry_run: bool) -> Result<(), Failure> {
@@ -63,9 +100,11 @@ pub(super) fn set_up(rule: &NameArguments, mut setup: GivenAlertSetup, dry_run: 
     }
     let (path, body) = (format!("{}/setup", RULES.path_of(&rule.name)), json!(setup).to_string());
     if dry_run {
-        return dry_run_put(&rule.api, &path, &[], &body);
+        return dry_run_put(&rule.api, &path, &[], &body).map_err(|failure| with_options(&failure));
     }
-    let response = Api::streaming(&rule.api, CONNECTION_TEST_TIMEOUT)?.send(Method::Put, &path, &[], &body)?;
+    let response = Api::streaming(&rule.api, CONNECTION_TEST_TIMEOUT)?
+        .send(Method::Put, &path, &[], &body)
+        .map_err(|failure| with_options(&failure))?;
     let AlertSetup { tested, warnings } =
         serde_json::from_slice(&response).map_err(|error| Failure::new(format!("unexpected response: {error}")))?;
     print_warnings(None, &warnings);
@@ -93,5 +132,12 @@ mod tests {
         for option in ["Bearer secret", "secret:", "A: secret\na: secret"] {
             assert!(!read_headers(&[option.to_owned()]).unwrap_err().contains("secret"), "{option}");
         }
+    }
+
+    #[test]
+    fn a_file_needs_an_at_sign_and_the_content_type_must_be_json() {
+        assert!(read_headers(&["headers.txt".to_owned()]).unwrap_err().contains("@FILE"));
+        assert!(read_headers(&["Content-Type: application/json; charset=utf-8".to_owned()]).unwrap().is_empty());
+        assert!(read_headers(&["Content-Type: text/xml".to_owned()]).is_err());
     }
 }

@@ -1,8 +1,8 @@
-//! Converts the durations of a manifest, such as `for = "10m"`, to the numeric fields of the API, such as `for_s`.
+//! Converts the durations of a resource, such as `for = "10m"`, to the numeric fields of the API, such as `for_s`.
 
 use rollcall_manifest::{Input, finding};
 use rollcall_terminal::duration;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// The section, the field in a manifest, and the unit that the API adds to its name.
 const FIELDS: [(&str, &str, &str); 10] = [
@@ -22,25 +22,37 @@ const FIELDS: [(&str, &str, &str); 10] = [
 pub(super) fn convert(input: &mut Input) -> Vec<String> {
     let mut errors = Vec::new();
     for entry in &mut input.manifest.entries {
-        for (section, field, unit) in FIELDS {
-            if entry.section != section {
-                continue;
-            }
-            let Some(value) = entry.fields.remove(field) else { continue };
-            let (text, api_field) = (value.as_str().unwrap_or_default(), format!("{field}_{unit}"));
-            let parsed = if unit == "s" { duration::parse_seconds(text) } else { duration::parse_ms(text) };
-            match parsed {
-                Err(problem) => errors.push(finding(section, &entry.name, field, problem)),
-                Ok(_) if entry.fields.contains_key(&api_field) => {
-                    errors.push(finding(section, &entry.name, field, format!("{api_field} is also set; remove one")));
-                }
-                Ok(number) => {
-                    entry.fields.insert(api_field, Value::from(number));
-                }
-            }
+        for (field, problem) in convert_fields(&entry.section, &mut entry.fields) {
+            errors.push(finding(&entry.section, &entry.name, &field, problem));
         }
     }
     errors.iter().map(|error| input.describe(error)).collect()
+}
+
+/// Returns each invalid field with its problem.
+pub(in crate::management) fn convert_fields(kind: &str, fields: &mut Map<String, Value>) -> Vec<(String, String)> {
+    let mut errors = Vec::new();
+    for (_, field, unit) in FIELDS.into_iter().filter(|(section, ..)| *section == kind) {
+        let api_field = format!("{field}_{unit}");
+        if fields.get(&api_field).and_then(Value::as_str).is_some_and(|text| text.ends_with(['s', 'm', 'h', 'd'])) {
+            errors
+                .push((api_field, format!("expected a number; for a duration with a unit, name the field `{field}`")));
+            continue;
+        }
+        let Some(value) = fields.remove(field) else { continue };
+        let text = value.as_str().unwrap_or_default();
+        let parsed = if unit == "s" { duration::parse_seconds(text) } else { duration::parse_ms(text) };
+        match parsed {
+            Err(problem) => errors.push((field.to_owned(), problem.to_owned())),
+            Ok(_) if fields.contains_key(&api_field) => {
+                errors.push((field.to_owned(), format!("{api_field} is also set; remove one")));
+            }
+            Ok(number) => {
+                fields.insert(api_field, Value::from(number));
+            }
+        }
+    }
+    errors
 }
 
 #[cfg(test)]

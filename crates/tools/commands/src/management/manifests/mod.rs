@@ -4,7 +4,7 @@ mod apply;
 mod arguments;
 mod client;
 mod diff;
-mod durations;
+pub(super) mod durations;
 mod files;
 
 pub use apply::apply;
