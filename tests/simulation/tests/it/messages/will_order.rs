@@ -528,7 +528,7 @@ fn a_confirmed_will_is_not_repeated_when_its_publisher_dies() {
 
 #[test]
 fn a_new_leader_retains_a_missed_will_unless_the_client_is_back_or_the_topic_has_changed() {
-    passes(short_lease(true), |c: &mut Cluster| {
+    passes(Setup::default(), |c: &mut Cluster| {
         let leader = c.leader(0);
         c.call(leader, |member| async move { member.replication.retained().stop_serving().await });
         let retain = |c: &mut Cluster, client: &Client, topic: &str, payload: &str| {
@@ -555,6 +555,7 @@ fn a_new_leader_retains_a_missed_will_unless_the_client_is_back_or_the_topic_has
         c.wait_until_fenced(leader);
         c.run(4000);
         let after = watch(c, 4, "status/+");
+        ensure(!before.is_closed(), "the early subscriber's node lost its lease")?;
         c.expect_payloads(&before, &["offline", "back", "replaced"])?;
         c.expect_payloads(&after, &["offline", "back", "replaced"])
     });
