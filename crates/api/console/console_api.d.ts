@@ -98,11 +98,22 @@ declare namespace Api {
     "warnings"?: Array<Api.ResourceWarning>;
     "window_s"?: number;
   };
+  type AlertSetup = {
+    "tested": boolean;
+    "warnings": Array<Api.ResourceWarning>;
+  };
   type AlertTotals = {
     "fleet": string;
     "muted": number;
     "open": number;
     "rule": string;
+  };
+  type AlertWebhook = {
+    "rule": string;
+    "url": string;
+  };
+  type AlertWebhooks = {
+    "webhooks": Array<Api.AlertWebhook>;
   };
   type AuditPage = {
     "audit": Array<Api.AuditRecord>;
@@ -488,6 +499,12 @@ declare namespace Api {
     "detail": string;
     "partition": number;
   };
+  type GivenAlertSetup = {
+    "fleet"?: { [key: string]: unknown } | null;
+    "remove_webhook"?: boolean;
+    "rule": { [key: string]: unknown };
+    "webhook"?: Api.GivenWebhook | null;
+  };
   type GivenAuthority = {
     "certificate": string;
     "state"?: Api.AuthorityState;
@@ -693,6 +710,11 @@ declare namespace Api {
     "dry_run"?: boolean;
     "replace"?: boolean;
     "users": Array<Api.GivenImportedUser>;
+  };
+  type GivenWebhook = {
+    "headers"?: { [key: string]: string } | null;
+    "skip_test"?: boolean;
+    "url": string;
   };
   type HistorySetting = {
     "age_s"?: number;
@@ -1812,6 +1834,15 @@ interface ApiPaths {
     DELETE: { body: never; response: null };
     GET: { body: never; response: Api.AlertRule };
     PUT: { body: Api.AlertRule; response: Api.AlertRule };
+  };
+  "alert-rules/{name}/setup": {
+    PUT: { body: Api.GivenAlertSetup; response: Api.AlertSetup };
+  };
+  "alert-rules/{name}/test": {
+    POST: { body: never; response: null };
+  };
+  "alert-webhooks": {
+    GET: { body: never; response: Api.AlertWebhooks };
   };
   "alerts": {
     GET: { body: never; response: Api.AlertPage };
