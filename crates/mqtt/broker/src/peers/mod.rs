@@ -11,6 +11,8 @@ use std::{sync::Arc, time::Duration};
 
 /// Timeout for one request to another node's broker.
 pub(crate) const PEER_REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The delay before a failed request to a peer is repeated.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub enum PeerCallResult {
     Replied(PeerReply),

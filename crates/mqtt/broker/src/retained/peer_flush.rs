@@ -5,13 +5,12 @@
 
 use crate::{
     peers::{
-        PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
+        PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, RETRY_DELAY, call_peer,
         wire::{PeerReply, PeerRequest},
     },
     resources::Resources,
     retained::queued_wills::QueuedWills,
     rounds::Rounds,
-    wills::progress::RETRY_DELAY,
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@
 
 use crate::{
     peers::{
-        PeerCallResult, PeerClient, call_peer,
+        PeerCallResult, PeerClient, RETRY_DELAY, call_peer,
         wire::{PeerReply, PeerRequest},
     },
     wills::{pending::DueWill, watermark::Watermark},
@@ -21,7 +21,6 @@ use tokio::{
 
 /// The timeout of one request to another node to deliver its due wills.
 pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
-pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delay before due wills are confirmed although no client waits for them.
 const CONFIRM_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent requests about the will of a single client.
