@@ -36,7 +36,11 @@ pub(crate) fn next_event(watcher: &mut Connection, within: Duration) -> Option<(
                 watcher.answer(&packet).unwrap();
                 if let Some(message) = packet.delivered(watcher.version()) {
                     assert!(!message.retain, "{message:?}");
-                    return Some((message.topic, serde_json::from_slice(&message.payload).unwrap()));
+                    let event: Value = serde_json::from_slice(&message.payload).unwrap();
+                    // This alarm depends on the machine that runs the tests.
+                    if event["name"] != "disk_almost_full" {
+                        return Some((message.topic, event));
+                    }
                 }
             }
             Arrival::Silence => return None,
@@ -74,7 +78,7 @@ pub(crate) fn events_until(
         };
         let expected = format!("$events/{}", text(&event, "event").replace('.', "_"));
         assert_eq!(topic, expected);
-        if text(&event, "clientid").starts_with(prefix) {
+        if !topic.starts_with("$events/alarm_") && text(&event, "clientid").starts_with(prefix) {
             events.push(event);
         }
     }
