@@ -1,11 +1,12 @@
-//! Identifies retained messages that were stored very recently. A client that subscribed just before also receives such
-//! a message as a live publish, and must not get it twice.
+//! Identifies retained messages that were stored recently. Such a message, or an earlier one of its topic, may still
+//! reach a new subscriber as a live publish.
 
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 
 /// A page of retained messages includes the age of each message that was stored less than this many milliseconds ago.
-pub const RECENT_MS: u64 = 1000;
+/// It covers the delay of live messages while a failed node is fenced.
+pub const RECENT_MS: u64 = 10_000;
 
 /// Identifies a message in a page that was stored less than [`RECENT_MS`] ago.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

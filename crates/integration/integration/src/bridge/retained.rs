@@ -22,6 +22,8 @@ use tokio::time::{Instant, sleep};
 const CLIENT_ID: &str = "$retained";
 /// How long a backlog that does not move may delay the retained messages.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
+/// A retained message that is older than this is expected to be in the spool.
+const SPOOL_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The attempts in a row that may settle nothing, before the rest of a page is skipped.
 const ATTEMPTS_MAX: u32 = 8;
 /// Resending stops after this many topics on which the other broker has closed the connection.
@@ -82,7 +84,7 @@ impl Resender<'_> {
                 let page = store.matching(filter, from).await.ok()?;
                 let batch = self.render(page.messages);
                 // A message is retained before it reaches the spool.
-                if !page.recent.is_empty() {
+                if page.recent.iter().any(|(_, age)| *age < SPOOL_DELAY_MAX) {
                     sleep(CHECK_INTERVAL).await;
                 }
                 self.send_page(connection, batch).await?;

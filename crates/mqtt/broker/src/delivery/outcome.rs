@@ -111,6 +111,17 @@ impl PublishProgress {
         })
     }
 
+    /// Keeps `guard` until the outcome is known.
+    pub(crate) fn holding(self, guard: impl Send + 'static) -> PublishProgress {
+        self.after_dispatch(|published| match published {
+            PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries }) => {
+                let deliveries = Box::pin(deliveries.inspect(|_| drop(guard)));
+                PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
+            }
+            complete => complete,
+        })
+    }
+
     /// Waits for the final outcome, without a timeout.
     pub async fn outcome(self) -> PublishOutcome {
         let mut published = self;

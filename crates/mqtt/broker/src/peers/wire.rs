@@ -184,6 +184,10 @@ pub enum PeerRequest {
     RevocationImpact(Box<RevocationList>),
     /// The sender is about to route retained messages that it has not committed yet.
     RetainedStalled(NodeId),
+    /// Waits briefly until the node has delivered its retained messages that have a successor, then acts like `Flush`.
+    FlushReplaced {
+        to: NodeId,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -273,6 +277,8 @@ pub enum PeerReply {
     Losses(Vec<ClientLoss>),
     /// The requested partitions whose retained wills the node has stored as their leader.
     RetainedFlushed(Vec<PartitionId>),
+    /// The topics on which a replaced retained message is still in flight.
+    DelayedTopics(BTreeSet<Arc<str>>),
 }
 
 /// The recipients on one node that a waiting source delays.

@@ -322,7 +322,8 @@ impl Publisher {
         if target_client(&message.topic).is_some() || (must_retain && acknowledged && self.pauses_for_commit(from)) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
-                this.commit_then_route(&from, &message).await
+                let in_flight = must_retain.then(|| this.retained.in_flight.track(&message.topic));
+                this.commit_then_route(&from, &message).await.holding(in_flight)
             })));
         }
         if must_retain {

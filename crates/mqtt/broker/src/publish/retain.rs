@@ -7,6 +7,7 @@
 use crate::{
     delivery::outcome::{PreDispatchFuture, PublishProgress, UNMATCHED},
     publish::{Publisher, origin::Origin, unrouted::Unrouted},
+    retained::in_flight::InFlightGuard,
 };
 use futures_util::{FutureExt as _, future::OptionFuture};
 use rollcall_contracts::{RetainError, RetainedCommit};
@@ -27,11 +28,13 @@ pub(super) struct RetainedPublish<O> {
     publisher: Arc<Publisher>,
     from: O,
     message: Arc<Message>,
+    in_flight: Arc<InFlightGuard>,
 }
 
 impl<O: Origin> RetainedPublish<O> {
     pub(super) fn new(publisher: &Arc<Publisher>, from: &O, message: &Arc<Message>) -> Self {
-        RetainedPublish { publisher: publisher.clone(), from: from.clone(), message: message.clone() }
+        let in_flight = publisher.retained.in_flight.track(&message.topic);
+        RetainedPublish { publisher: publisher.clone(), from: from.clone(), message: message.clone(), in_flight }
     }
 
     /// `acknowledged` is true if the publisher waits for the outcome.
@@ -40,13 +43,17 @@ impl<O: Origin> RetainedPublish<O> {
             while let Some(relief) = self.publisher.routing_backpressure(self.from.client_id()) {
                 relief.await;
             }
-            if acknowledged { self.queue_acknowledged().await } else { self.queue_unacknowledged().await }
+            if !acknowledged {
+                return self.queue_unacknowledged().await;
+            }
+            let in_flight = self.in_flight.clone();
+            self.queue_acknowledged().await.holding(in_flight)
         });
         (&mut queued).now_or_never().unwrap_or_else(|| PublishProgress::Preparing(PreDispatchFuture(queued)))
     }
 
     fn unrouted(&self) -> Unrouted<O> {
-        Unrouted::new(&self.publisher, &self.from, &self.message)
+        Unrouted::new(&self.publisher, &self.from, &self.message).holding(self.in_flight.clone())
     }
 
     async fn submit(&self) -> Result<RetainedCommit, RetainError> {

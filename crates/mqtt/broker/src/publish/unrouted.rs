@@ -8,6 +8,7 @@ use crate::{
     inboxes::write::CAPACITY_TIMEOUT,
     locations::{Locations, PendingLocations},
     publish::{Publisher, origin::Origin},
+    retained::in_flight::InFlightGuard,
 };
 use futures_util::future::BoxFuture;
 use rollcall_contracts::{CapacityWait, MessageFields};
@@ -33,11 +34,17 @@ pub(super) struct Unrouted<O> {
     publisher: Arc<Publisher>,
     from: O,
     message: Arc<Message>,
+    in_flight: Option<Arc<InFlightGuard>>,
 }
 
 impl<O: Origin> Unrouted<O> {
     pub(super) fn new(publisher: &Arc<Publisher>, from: &O, message: &Arc<Message>) -> Self {
-        Unrouted { publisher: publisher.clone(), from: from.clone(), message: message.clone() }
+        Unrouted { publisher: publisher.clone(), from: from.clone(), message: message.clone(), in_flight: None }
+    }
+
+    /// Keeps the guard until the message is routed.
+    pub(super) fn holding(self, guard: Arc<InFlightGuard>) -> Self {
+        Unrouted { in_flight: Some(guard), ..self }
     }
 
     /// `is_first` is true if none of the publisher's messages is waiting.
@@ -91,6 +98,7 @@ impl<O: Origin> Unrouted<O> {
         let (unrouted, (dispatched, progress)) = (self.publisher.delivery.unrouted.clone(), oneshot::channel());
         let (client_id, bytes) = (self.from.client_id().clone(), counted_bytes(&self.message) as usize);
         unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {
+            let _in_flight = self.in_flight.clone();
             let ready = ready.await;
             if self.follows_abandoned_message() {
                 return;
@@ -119,7 +127,7 @@ impl<O: Origin> Unrouted<O> {
     }
 
     fn route(self, turn: Turn) -> PreDispatchFuture {
-        let Unrouted { publisher, from, mut message } = self;
+        let Unrouted { publisher, from, mut message, .. } = self;
         PreDispatchFuture(Box::pin(async move {
             // This repeats at most once, because a message is tagged only once.
             loop {

@@ -9,7 +9,7 @@ use crate::{
     conditions::if_complete,
     connection::Connection,
     metrics::DropReason,
-    retained::{Retained, candidates::Candidates},
+    retained::{Retained, candidates::Candidates, in_flight::LIVE_DELIVERY_WINDOW},
 };
 use rollcall_contracts::{MessageFields, RetainedPage, RetainedPosition};
 use rollcall_routing::ConditionCheck as _;
@@ -42,9 +42,8 @@ const HELD_BACK_SESSIONS_MAX: usize = 262_144;
 const PAGE_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delivery of a subscription's retained messages is abandoned if it does not advance for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A retained message that was stored longer ago than this is no longer expected to also reach a subscriber through
-/// normal routing.
-const LIVE_DELIVERY_WINDOW: Duration = Duration::from_millis(100);
+/// How long a subscription waits for live messages that precede stored ones. It covers the fence of a failed node.
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time allowed between the commit of a retained message and its routing to subscribers. A message that was stored
 /// up to this long before a subscription was made may still reach it through normal routing.
 const ROUTING_ALLOWANCE: Duration = Duration::from_millis(20);
@@ -77,6 +76,8 @@ pub(crate) struct RetainedRequest {
     /// When this request started to wait for a retained message that may also reach the subscriber through normal
     /// routing.
     awaiting_live_since: Option<Instant>,
+    /// When a stored message first had to wait for its predecessors.
+    first_delayed_at: Option<Instant>,
     /// The last time at which the client was sent a message or an empty page was read. Initially the time of the
     /// SUBACK.
     last_progress_at: Instant,
@@ -267,6 +268,8 @@ impl Retained {
         if messages.is_empty() {
             request.record_progress();
         }
+        let delayed = self.first_delayed(&mut request, &messages).await;
+        messages.truncate(delayed.unwrap_or(usize::MAX));
         let (session, granted) = (request.connection.session.clone(), request.qos);
         let is_copied = |message: &Message| session.reads_from_inbox(granted.min(message.qos));
         let mut done = 0;
@@ -296,6 +299,10 @@ impl Retained {
                 }
             }
         }
+        if delayed.is_some() {
+            request.advance_past(&messages);
+            return PageOutcome::RetryLater(request);
+        }
         match page.next {
             Some(next) => {
                 request.next = next;
@@ -303,6 +310,25 @@ impl Retained {
             }
             None => PageOutcome::Finished(request),
         }
+    }
+
+    /// Returns the index of the first message that could overtake an earlier message of its topic.
+    async fn first_delayed(
+        &self,
+        request: &mut RetainedRequest,
+        messages: &[(Arc<Message>, Option<Duration>)],
+    ) -> Option<usize> {
+        let session = &request.connection.session;
+        let needs_check =
+            |(message, age): &(Arc<Message>, Option<Duration>)| age.is_some() && !session.is_superseded(&message.topic);
+        let has_timed_out = request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT);
+        if has_timed_out || !messages.iter().any(needs_check) {
+            return None;
+        }
+        let delayed = Box::pin(self.in_flight.flush_cluster()).await;
+        let index = messages.iter().position(|one| delayed.contains(&one.0.topic) && needs_check(one))?;
+        request.first_delayed_at.get_or_insert_with(Instant::now);
+        Some(index)
     }
 
     /// Queues or skips one retained message. Returns false if the caller must retry, because the queue is full or the
@@ -420,6 +446,7 @@ impl RetainedRequest {
             has_started: false,
             created_at: Instant::now(),
             awaiting_live_since: None,
+            first_delayed_at: None,
             last_progress_at: Instant::now(),
             retry_delay: RETRY_DELAY,
             _permit: permit,

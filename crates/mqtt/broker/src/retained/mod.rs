@@ -5,6 +5,7 @@
 
 mod candidates;
 pub(crate) mod delivery;
+pub(crate) mod in_flight;
 pub(crate) mod inbox_copy;
 mod peer_flush;
 pub(crate) mod queued_wills;
@@ -19,6 +20,7 @@ use crate::{
     retained::{
         candidates::Candidates,
         delivery::{READ_CONCURRENCY, RetainedRequest, SchedulerCommand},
+        in_flight::InFlight,
         peer_flush::PeerFlush,
     },
     session_limits::SessionLimits,
@@ -49,6 +51,7 @@ pub struct Retained {
     system_topics: Arc<SystemTopics>,
     store: Option<Arc<dyn RetainedStore>>,
     pub(crate) peer_flush: PeerFlush,
+    pub(crate) in_flight: Arc<InFlight>,
     /// The store's queues bound these tasks, and end them with the incarnation. A drain does not wait for them.
     late_commits: TaskTracker,
     /// Limits the number of subscriptions that wait for retained messages. Each holds one permit.
@@ -78,6 +81,7 @@ impl Retained {
             system_topics: system_topics.clone(),
             store: retained_store,
             peer_flush: PeerFlush::new(resources, inbox_log),
+            in_flight: InFlight::new(resources.peer_client.clone()),
             late_commits: TaskTracker::new(),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
             read_permits: Semaphore::new(READ_CONCURRENCY),

@@ -66,15 +66,15 @@ fn a_wildcard_scans_only_candidate_topics() {
 #[test]
 fn a_page_marks_recent_messages_unless_loaded_from_a_snapshot() {
     let mut state = keeping(&["a", "b"]);
-    apply(&mut state, 5000, NO_LIMITS, batch(1, 1, 2, &[message("b", "new"), message("c", "new")]));
+    apply(&mut state, 50_000, NO_LIMITS, batch(1, 1, 2, &[message("b", "new"), message("c", "new")]));
     let recent = |state: &RetainedState, now: u64| state.matching("#", None, ClusterTime(now), WIDE).recent;
     let both = |age_ms| [1, 2].map(|index| RecentMessage { index, age_ms });
-    assert_eq!(recent(&state, 5007), both(7));
-    assert_eq!(recent(&state, 4999), both(0), "the clock of another replica");
-    assert_eq!(recent(&state, 5000 + RECENT_MS), Vec::new());
+    assert_eq!(recent(&state, 50_007), both(7));
+    assert_eq!(recent(&state, 49_999), both(0), "the clock of another replica");
+    assert_eq!(recent(&state, 50_000 + RECENT_MS), Vec::new());
     let restored: RetainedState = postcard::from_bytes(&postcard::to_allocvec(&state).unwrap()).unwrap();
     assert_eq!(restored, state);
-    assert_eq!(recent(&restored, 5007), Vec::new());
+    assert_eq!(recent(&restored, 50_007), Vec::new());
 }
 
 fn level() -> impl Strategy<Value = String> {

@@ -234,3 +234,36 @@ fn a_subscription_gets_a_will_whose_leader_stalls_or_fails_before_the_commit() {
         });
     }
 }
+
+#[test]
+fn a_stored_value_does_not_overtake_the_unrouted_values_before_it() {
+    for (qos, freezes) in [(QoS::AtMostOnce, false), (QoS::AtLeastOnce, false), (QoS::AtLeastOnce, true)] {
+        passes(Setup { partitions: 3, ..Setup::default() }, |c: &mut Cluster| {
+            let device = c.connect(5, Connect::clean("plug"));
+            let watchers =
+                [(4, Connect::clean("remote")), (4, Connect::persistent("inbox")), (5, Connect::clean("local"))];
+            let watchers = watchers.map(|(node, connect)| c.connect(node, connect));
+            let mut topics = (0..50).map(|n| format!("slow/{n}"));
+            let slow = topics.find(|topic| c.partition_of(topic) != c.partition_of("status")).unwrap();
+            // The values are committed, but are routed after this message.
+            let commit = c.hold(Calls::of(Kind::RetainedPropose).from(5).containing("slow/"));
+            device.publish_retained(&slow, "first", qos);
+            let values = ["1", "2", "3"];
+            for value in values {
+                device.publish_retained("status", value, qos);
+            }
+            c.run(1200);
+            assert!(c.matched(commit) > 0);
+            watchers.iter().for_each(|watcher| c.subscribe(watcher, "status", QoS::AtLeastOnce));
+            if freezes {
+                c.freeze(5);
+            }
+            c.run(1700);
+            if freezes {
+                c.thaw(5);
+            }
+            c.release(commit);
+            watchers.iter().try_for_each(|watcher| c.expect_payloads(watcher, &values))
+        });
+    }
+}

@@ -1,0 +1,167 @@
+//! Keeps a stored message from overtaking earlier messages of its topic that are still in flight.
+//!
+//! Publishes are pipelined, so the store can hold a topic's third value before the first is routed. Only the
+//! publisher's node knows that, so a subscription that has read a recent value asks every node.
+
+use crate::{
+    peers::{
+        PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
+        wire::{PeerReply, PeerRequest},
+    },
+    rounds::Rounds,
+};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rollcall_types::NodeId;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use tokio::{sync::Notify, time::timeout};
+
+/// The time that a retained message normally needs at most from its commit to its subscribers.
+pub(super) const LIVE_DELIVERY_WINDOW: Duration = Duration::from_millis(100);
+/// A node with more delayed topics reports that any topic may be delayed.
+const REPORTED_TOPICS_MAX: usize = 4096;
+
+/// A message's topic, and its number in the order of arrival.
+type Key = (Arc<str>, u64);
+type Topics = BTreeSet<Arc<str>>;
+
+/// The topics whose stored message must wait. `None` stands for all, because a node did not reply.
+#[derive(Clone, Default)]
+pub(super) struct DelayedTopics(Option<Arc<Topics>>);
+
+impl DelayedTopics {
+    pub(super) fn contains(&self, topic: &str) -> bool {
+        self.0.as_ref().is_none_or(|topics| topics.contains(topic))
+    }
+}
+
+/// The retained messages that this node has accepted and not yet delivered. The publishers' queues bound them.
+pub(crate) struct InFlight {
+    peers: PeerClient,
+    messages: Mutex<BTreeSet<Key>>,
+    next_number: AtomicU64,
+    removed: Notify,
+    rounds: Rounds<DelayedTopics>,
+}
+
+/// A message is in flight until this is dropped.
+pub(crate) struct InFlightGuard {
+    all: Arc<InFlight>,
+    key: Key,
+}
+
+impl Drop for InFlightGuard {
+    fn drop(&mut self) {
+        self.all.messages.lock().remove(&self.key);
+        self.all.removed.notify_waiters();
+    }
+}
+
+impl InFlight {
+    pub(super) fn new(peers: PeerClient) -> Arc<Self> {
+        Arc::new(InFlight {
+            peers,
+            messages: Mutex::default(),
+            next_number: AtomicU64::new(0),
+            removed: Notify::new(),
+            rounds: Rounds::default(),
+        })
+    }
+
+    /// Call it before the message enters the store's queue.
+    pub(crate) fn track(self: &Arc<Self>, topic: &str) -> Arc<InFlightGuard> {
+        let key: Key = (topic.into(), self.next_number.fetch_add(1, Ordering::Relaxed));
+        self.messages.lock().insert(key.clone());
+        Arc::new(InFlightGuard { all: self.clone(), key })
+    }
+
+    /// Call it after a read. On the topics that it does not return, no older message will follow those that were read.
+    pub(super) async fn flush_cluster(&self) -> DelayedTopics {
+        let round = async {
+            let (local, remote) = tokio::join!(self.flush_local(), self.flush_peers());
+            DelayedTopics(remote.map(|remote| Arc::new(remote.into_iter().chain(local).collect())))
+        };
+        self.rounds.after(self.rounds.latest(), round).await
+    }
+
+    async fn flush_peers(&self) -> Option<Topics> {
+        let mut delayed = Topics::new();
+        let Some(links) = self.peers.links.as_deref() else { return Some(delayed) };
+        let request = PeerRequest::FlushReplaced { to: links.local_node_id() };
+        let call = |node| call_peer(links, node, &request, PEER_REQUEST_TIMEOUT);
+        for reply in join_all(Vec::from_iter(links.live_peers().into_iter().map(call))).await {
+            match reply {
+                PeerCallResult::Replied(PeerReply::DelayedTopics(topics)) => delayed.extend(topics),
+                PeerCallResult::Refused => {}
+                PeerCallResult::Replied(_) | PeerCallResult::NoReply => return None,
+            }
+        }
+        Some(delayed)
+    }
+
+    pub(crate) async fn handle_flush(&self, to: NodeId) -> PeerReply {
+        let delayed = self.flush_local().await;
+        // A QoS 0 message counts as delivered once it is queued for the link.
+        if let Some(links) = self.peers.links.as_ref() {
+            links.flush(to).await;
+        }
+        if delayed.len() > REPORTED_TOPICS_MAX { PeerReply::Unavailable } else { PeerReply::DelayedTopics(delayed) }
+    }
+
+    /// Waits briefly for the messages that have a successor by now, and returns the topics of those that remain.
+    async fn flush_local(&self) -> Topics {
+        let replaced = self.replaced();
+        let is_in_flight = |key: &Key| self.messages.lock().contains(key);
+        let delivered = async {
+            for key in &replaced {
+                loop {
+                    let removed = self.removed.notified();
+                    if !is_in_flight(key) {
+                        break;
+                    }
+                    removed.await;
+                }
+            }
+        };
+        let _ = timeout(LIVE_DELIVERY_WINDOW, delivered).await;
+        replaced.into_iter().filter(is_in_flight).map(|(topic, _)| topic).collect()
+    }
+
+    fn replaced(&self) -> Vec<Key> {
+        let messages = self.messages.lock();
+        let pairs = messages.iter().zip(messages.iter().skip(1));
+        pairs.filter(|(key, next)| key.0 == next.0).map(|(key, _)| key.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_topic_with_a_replaced_message_in_flight_is_delayed() {
+        let in_flight = InFlight::new(PeerClient { links: None });
+        let _messages = ["burst", "single", "burst"].map(|topic| in_flight.track(topic));
+        let delayed = in_flight.flush_cluster().await;
+        assert!(delayed.contains("burst") && !delayed.contains("single"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flush_does_not_wait_for_the_later_messages_of_a_stream() {
+        let in_flight = InFlight::new(PeerClient { links: None });
+        let (first, _second) = (in_flight.track("stream"), in_flight.track("stream"));
+        let advance = async {
+            drop(first);
+            in_flight.track("stream")
+        };
+        let (delayed, _third) = tokio::join!(in_flight.flush_cluster(), advance);
+        assert!(!delayed.contains("stream"));
+    }
+}
