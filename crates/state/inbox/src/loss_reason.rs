@@ -109,9 +109,9 @@ impl LossReason {
                 "a persistent session could not be stored; raise limits.inbox_bytes, or finish the upgrade"
             }
             LossReason::PublishDenied => {
-                "a policy denied an MQTT 3 publish, which is acknowledged anyway; see `rollcall refusals`"
+                "a policy denied an MQTT 3 publish, which is acknowledged anyway; see `rollcall rejections`"
             }
-            LossReason::WillDenied => "a will was no longer authorized when it became due; see `rollcall refusals`",
+            LossReason::WillDenied => "a will was no longer authorized when it became due; see `rollcall rejections`",
             LossReason::SubscriptionSuspended => {
                 "a subscription was denied, and received nothing while it was suspended"
             }
