@@ -105,7 +105,9 @@ impl PeerServer {
             PeerRequest::FlushRetained(wills) => encode(
                 &self.wills.flush_retained(wills).await.map_or(PeerReply::Unavailable, PeerReply::RetainedFlushed),
             ),
-            PeerRequest::FlushReplaced { to } => encode(&self.wills.retained.in_flight.handle_flush(to).await),
+            PeerRequest::FlushReplaced { to, waits } => {
+                encode(&self.wills.retained.in_flight.handle_flush(to, waits).await)
+            }
             PeerRequest::RetainedStalled(node) => {
                 self.wills.retained.peer_flush.record_stall(node);
                 encode(&PeerReply::None)

@@ -184,9 +184,11 @@ pub enum PeerRequest {
     RevocationImpact(Box<RevocationList>),
     /// The sender is about to route retained messages that it has not committed yet.
     RetainedStalled(NodeId),
-    /// Waits briefly until the node has delivered its retained messages that have a successor, then acts like `Flush`.
+    /// Returns the topics on which a message in flight has a successor, and acts like `Flush`.
     FlushReplaced {
         to: NodeId,
+        /// Gives those messages a short time to be delivered first.
+        waits: bool,
     },
 }
 

@@ -12,6 +12,7 @@ use crate::{
         inbox_writer::take_recipients,
         origin::{InboxWrite, Republished, SourceOrigin},
     },
+    retained::in_flight::InFlightGuard,
 };
 use futures_util::future::{BoxFuture, FutureExt as _, OptionFuture, ready};
 use parking_lot::Mutex;
@@ -74,6 +75,7 @@ pub struct AdmittedMessage {
     mode: RepublishMode,
     planned: PlannedExports,
     retained: BoxFuture<'static, Result<(), PublishOutcome>>,
+    in_flight: Option<Arc<InFlightGuard>>,
 }
 
 /// A message that is on its way to all recipients, except for the inboxes that get it through its commit.
@@ -81,6 +83,7 @@ pub struct AdmittedMessage {
 pub struct RoutedMessage {
     uncommitted: Option<Arc<Republished>>,
     exceeds_retained_limit: bool,
+    in_flight: Option<Arc<InFlightGuard>>,
 }
 
 impl Republisher {
@@ -118,7 +121,8 @@ impl Republisher {
             false => PlannedExports { group: InboxGroup(0), exports: Vec::new() },
         };
         if !record.message.retain {
-            return Ok(AdmittedMessage { record, sequence, mode, planned, retained: ready(Ok(())).boxed() });
+            let retained = ready(Ok(())).boxed();
+            return Ok(AdmittedMessage { record, sequence, mode, planned, retained, in_flight: None });
         }
         let (store, message, from) =
             (publisher.retained.clone(), record.message.clone(), self.origin.client_id.clone());
@@ -126,12 +130,13 @@ impl Republisher {
         if may_reject && publisher.queue_check.is_any_full(&from, &message).await.ok_or(UNAVAILABLE)? {
             return Err(PublishOutcome::QueueFull { may_have_happened: false }.into());
         }
+        let in_flight = Some(store.in_flight.track(&message.topic));
         let mut retained = async move { store.store_message(&message, &from).await }.boxed();
         // The first poll queues the change, which fixes its order.
         if let Some(result) = (&mut retained).now_or_never() {
             retained = ready(result).boxed();
         }
-        Ok(AdmittedMessage { record, sequence, mode, planned, retained })
+        Ok(AdmittedMessage { record, sequence, mode, planned, retained, in_flight })
     }
 
     async fn plan(&self, hop: Hop, record: &Record) -> Result<PlannedExports, AdmitError> {
@@ -148,8 +153,9 @@ impl Republisher {
 
     /// Routes the message once it is retained. No later message can overtake it after the return.
     pub async fn dispatch(&self, admitted: AdmittedMessage) -> (PublishProgress, RoutedMessage) {
-        let AdmittedMessage { record: Record { id, message, .. }, sequence, mode, planned, retained } = admitted;
-        let mut routed = RoutedMessage::default();
+        let AdmittedMessage { record: Record { id, message, .. }, sequence, mode, planned, retained, in_flight } =
+            admitted;
+        let mut routed = RoutedMessage { in_flight, ..RoutedMessage::default() };
         match retained.await {
             Ok(()) => {}
             // The store may never accept it, but the current subscribers can still get the message.
@@ -186,7 +192,8 @@ impl Republisher {
             let republish = Republish { record, action: RepublishAction::Publish { publish, other_groups } };
             log.propose(group, self.origin.incarnation, Operation::Republish(Box::new(republish)))
         });
-        OptionFuture::from(proposed).map(move |outcome| match outcome {
+        let in_flight = routed.in_flight;
+        OptionFuture::from(proposed).inspect(move |_| drop(in_flight)).map(move |outcome| match outcome {
             None | Some(Ok(Outcome::Queued(_))) => success,
             Some(_) => PublishOutcome::Failed,
         })

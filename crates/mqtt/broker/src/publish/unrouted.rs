@@ -58,7 +58,9 @@ impl<O: Origin> Unrouted<O> {
         };
         if !(is_first && caller_waits) {
             let ended = pending.has_lookups().then(|| self.connection_end()).flatten();
-            return self.enqueue(async move { Ok(locate_until(pending, ended).await) });
+            // A retained successor can be stored while this message waits.
+            let in_flight = self.publisher.retained.in_flight.track(&self.message.topic);
+            return self.holding(in_flight).enqueue(async move { Ok(locate_until(pending, ended).await) });
         }
         preparing(async move { self.route(Turn { locations: pending.finish().await, is_queued: false }).await })
     }

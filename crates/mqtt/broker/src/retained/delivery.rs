@@ -16,7 +16,7 @@ use rollcall_routing::ConditionCheck as _;
 use rollcall_session::Delivery;
 use rollcall_types::{Message, QoS};
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, VecDeque},
     future::pending,
     num::NonZeroU32,
     sync::Arc,
@@ -319,14 +319,18 @@ impl Retained {
         messages: &[(Arc<Message>, Option<Duration>)],
     ) -> Option<usize> {
         let session = &request.connection.session;
-        let needs_check =
-            |(message, age): &(Arc<Message>, Option<Duration>)| age.is_some() && !session.is_superseded(&message.topic);
-        let has_timed_out = request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT);
-        if has_timed_out || !messages.iter().any(needs_check) {
+        let mut recent = BTreeSet::new();
+        for (message, age) in messages {
+            if age.is_some() && !session.is_superseded(&message.topic) {
+                recent.insert(message.topic.as_str());
+            }
+        }
+        if recent.is_empty() || request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT) {
             return None;
         }
-        let delayed = Box::pin(self.in_flight.flush_cluster()).await;
-        let index = messages.iter().position(|one| delayed.contains(&one.0.topic) && needs_check(one))?;
+        let mut delayed = Box::pin(self.in_flight.delayed(recent)).await;
+        delayed.retain(|topic| !session.is_superseded(topic));
+        let index = messages.iter().position(|(message, _)| delayed.contains(message.topic.as_str()))?;
         request.first_delayed_at.get_or_insert_with(Instant::now);
         Some(index)
     }

@@ -34,21 +34,22 @@ type Topics = BTreeSet<Arc<str>>;
 
 /// The topics whose stored message must wait. `None` stands for all, because a node did not reply.
 #[derive(Clone, Default)]
-pub(super) struct DelayedTopics(Option<Arc<Topics>>);
+struct DelayedTopics(Option<Arc<Topics>>);
 
 impl DelayedTopics {
-    pub(super) fn contains(&self, topic: &str) -> bool {
+    fn contains(&self, topic: &str) -> bool {
         self.0.as_ref().is_none_or(|topics| topics.contains(topic))
     }
 }
 
-/// The retained messages that this node has accepted and not yet delivered. The publishers' queues bound them.
+/// The retained or queued messages that this node has not yet delivered. The publishers' queues bound them.
 pub(crate) struct InFlight {
     peers: PeerClient,
     messages: Mutex<BTreeSet<Key>>,
     next_number: AtomicU64,
     removed: Notify,
-    rounds: Rounds<DelayedTopics>,
+    checks: Rounds<DelayedTopics>,
+    waits: Rounds<DelayedTopics>,
 }
 
 /// A message is in flight until this is dropped.
@@ -71,7 +72,8 @@ impl InFlight {
             messages: Mutex::default(),
             next_number: AtomicU64::new(0),
             removed: Notify::new(),
-            rounds: Rounds::default(),
+            checks: Rounds::default(),
+            waits: Rounds::default(),
         })
     }
 
@@ -82,19 +84,27 @@ impl InFlight {
         Arc::new(InFlightGuard { all: self.clone(), key })
     }
 
-    /// Call it after a read. On the topics that it does not return, no older message will follow those that were read.
-    pub(super) async fn flush_cluster(&self) -> DelayedTopics {
-        let round = async {
-            let (local, remote) = tokio::join!(self.flush_local(), self.flush_peers());
-            DelayedTopics(remote.map(|remote| Arc::new(remote.into_iter().chain(local).collect())))
-        };
-        self.rounds.after(self.rounds.latest(), round).await
+    /// Call it after a read. Returns those of `topics` on which an older message may still follow the one that was read.
+    pub(super) async fn delayed<'a>(&self, mut topics: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+        let busy = self.checks.after(self.checks.latest(), self.flush_cluster(false)).await;
+        topics.retain(|topic| busy.contains(topic));
+        // Only the readers of a busy topic wait.
+        if !topics.is_empty() && busy.0.is_some() {
+            let delayed = self.waits.after(self.waits.latest(), self.flush_cluster(true)).await;
+            topics.retain(|topic| delayed.contains(topic));
+        }
+        topics
     }
 
-    async fn flush_peers(&self) -> Option<Topics> {
+    async fn flush_cluster(&self, waits: bool) -> DelayedTopics {
+        let (local, remote) = tokio::join!(self.flush_local(waits), self.flush_peers(waits));
+        DelayedTopics(remote.map(|remote| Arc::new(remote.into_iter().chain(local).collect())))
+    }
+
+    async fn flush_peers(&self, waits: bool) -> Option<Topics> {
         let mut delayed = Topics::new();
         let Some(links) = self.peers.links.as_deref() else { return Some(delayed) };
-        let request = PeerRequest::FlushReplaced { to: links.local_node_id() };
+        let request = PeerRequest::FlushReplaced { to: links.local_node_id(), waits };
         let call = |node| call_peer(links, node, &request, PEER_REQUEST_TIMEOUT);
         for reply in join_all(Vec::from_iter(links.live_peers().into_iter().map(call))).await {
             match reply {
@@ -106,8 +116,8 @@ impl InFlight {
         Some(delayed)
     }
 
-    pub(crate) async fn handle_flush(&self, to: NodeId) -> PeerReply {
-        let delayed = self.flush_local().await;
+    pub(crate) async fn handle_flush(&self, to: NodeId, waits: bool) -> PeerReply {
+        let delayed = self.flush_local(waits).await;
         // A QoS 0 message counts as delivered once it is queued for the link.
         if let Some(links) = self.peers.links.as_ref() {
             links.flush(to).await;
@@ -115,8 +125,8 @@ impl InFlight {
         if delayed.len() > REPORTED_TOPICS_MAX { PeerReply::Unavailable } else { PeerReply::DelayedTopics(delayed) }
     }
 
-    /// Waits briefly for the messages that have a successor by now, and returns the topics of those that remain.
-    async fn flush_local(&self) -> Topics {
+    /// Returns the topics of the messages that have a successor by now, and are not delivered during the wait.
+    async fn flush_local(&self, waits: bool) -> Topics {
         let replaced = self.replaced();
         let is_in_flight = |key: &Key| self.messages.lock().contains(key);
         let delivered = async {
@@ -130,8 +140,10 @@ impl InFlight {
                 }
             }
         };
-        let _ = timeout(LIVE_DELIVERY_WINDOW, delivered).await;
-        replaced.into_iter().filter(is_in_flight).map(|(topic, _)| topic).collect()
+        if waits {
+            let _ = timeout(LIVE_DELIVERY_WINDOW, delivered).await;
+        }
+        replaced.iter().filter(|key| is_in_flight(key)).map(|(topic, _)| topic.clone()).collect()
     }
 
     fn replaced(&self) -> Vec<Key> {
@@ -149,8 +161,10 @@ mod tests {
     async fn only_a_topic_with_a_replaced_message_in_flight_is_delayed() {
         let in_flight = InFlight::new(PeerClient { links: None });
         let _messages = ["burst", "single", "burst"].map(|topic| in_flight.track(topic));
-        let delayed = in_flight.flush_cluster().await;
-        assert!(delayed.contains("burst") && !delayed.contains("single"));
+        assert_eq!(in_flight.delayed(["burst", "single"].into()).await, ["burst"].into());
+        let start = tokio::time::Instant::now();
+        assert!(in_flight.delayed(["single"].into()).await.is_empty());
+        assert_eq!(start.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
@@ -161,7 +175,7 @@ mod tests {
             drop(first);
             in_flight.track("stream")
         };
-        let (delayed, _third) = tokio::join!(in_flight.flush_cluster(), advance);
+        let (delayed, _third) = tokio::join!(in_flight.delayed(["stream"].into()), advance);
         assert!(!delayed.contains("stream"));
     }
 }
