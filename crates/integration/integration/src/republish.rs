@@ -11,7 +11,7 @@ use crate::{
     window::{Window, waiting_for},
 };
 use async_trait::async_trait;
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 use rollcall_broker::{AdmitError, AdmittedMessage, PublishProgress, RepublishMode, Republisher};
 use rollcall_contracts::{InboxLog as _, wall_clock};
 use rollcall_resources::integration::{
@@ -163,7 +163,8 @@ impl RepublishSink {
                 continue;
             };
             let mode = if retain_only::take_is_published(&mut record) { RepublishMode::RetainOnly } else { mode };
-            if timeout(QUOTA_TIMEOUT, node.broker.publisher.wait_for_source_quota()).await.is_err() {
+            let mut quota = std::pin::pin!(node.broker.publisher.wait_for_source_quota());
+            if quota.as_mut().now_or_never().is_none() && timeout(QUOTA_TIMEOUT, quota).await.is_err() {
                 progress.settle(position, PublishOutcome::OverQuota { retry_after_ms: 1 });
                 break;
             }
@@ -204,7 +205,7 @@ async fn dispatch(
     admitted: Vec<(usize, AdmittedMessage)>,
     progress: &mut Progress<'_>,
 ) {
-    let mut dispatches = Vec::new();
+    let mut dispatches = Vec::with_capacity(admitted.len());
     for (position, message) in admitted {
         if progress.follows_failure(position) {
             continue;
@@ -214,21 +215,23 @@ async fn dispatch(
             (dispatched, routed) => dispatches.push(async move { (position, routed, dispatched.outcome().await) }),
         }
     }
-    let (mut commits, mut groups) = (Vec::new(), BTreeSet::new());
+    let (mut commits, mut groups, mut in_flight) = (Vec::with_capacity(dispatches.len()), BTreeSet::new(), Vec::new());
     for (position, routed, outcome) in join_all(dispatches).await {
         if !is_accepted(&outcome) {
             progress.settle(position, outcome);
         } else if !progress.follows_failure(position) {
             groups.extend(routed.inbox_groups());
-            let committed = publisher.commit(routed, leader.group);
-            commits.push(async move { (position, committed.await) });
+            in_flight.extend(routed.in_flight_guard());
+            commits.push((position, publisher.commit(routed, leader.group)));
         }
     }
-    for (position, outcome) in join_all(commits).await {
-        progress.settle(position, outcome);
+    // All are already proposed.
+    for (position, committed) in commits {
+        progress.settle(position, committed.await);
     }
     // The window sees only the messages that are in the inboxes, so those in transit could overflow them.
     join_all(groups.into_iter().map(|group| leader.wait_until_relayed(group))).await;
+    drop(in_flight);
 }
 
 #[async_trait]

@@ -90,6 +90,8 @@ pub(super) struct Key {
     pub(super) state: State,
     /// Its oldest pending records. Those of the cursor follow.
     pub(super) cached: VecDeque<Box<Cached>>,
+    /// The start of the first cached record. Every update needs it, and reading the record would miss the CPU cache.
+    cached_from: Option<SpoolPosition>,
     pub(super) cursor: Option<Cursor>,
     pub(super) usage: Usage,
     /// Its records arrive faster than the sink sends them.
@@ -123,11 +125,11 @@ impl Key {
 
     /// Returns the position of its first pending record, or an earlier one if that record is not cached.
     pub(super) fn first(&self) -> Option<SpoolPosition> {
-        self.cached.front().map(|one| one.start).or(self.cursor.map(|cursor| cursor.from))
+        self.cached_from.or(self.cursor.map(|cursor| cursor.from))
     }
 
     pub(super) fn index_of(&self, sequence: u64) -> Option<usize> {
-        if self.cached.front()?.start.sequence == sequence {
+        if self.cached_from?.sequence == sequence {
             return Some(0);
         }
         self.cached.binary_search_by_key(&sequence, |one| one.start.sequence).ok()
@@ -140,11 +142,13 @@ impl Key {
 
     pub(super) fn cache(&mut self, record: Box<Cached>) {
         self.usage.replace(Usage::default(), record.usage());
+        self.cached_from.get_or_insert(record.start);
         self.cached.push_back(record);
     }
 
     pub(super) fn remove(&mut self, index: usize) -> Option<Box<Cached>> {
         let record = self.cached.remove(index)?;
+        self.cached_from = self.cached.front().map(|one| one.start);
         self.usage.replace(record.usage(), Usage::default());
         Some(record)
     }

@@ -192,8 +192,7 @@ impl Republisher {
             let republish = Republish { record, action: RepublishAction::Publish { publish, other_groups } };
             log.propose(group, self.origin.incarnation, Operation::Republish(Box::new(republish)))
         });
-        let in_flight = routed.in_flight;
-        OptionFuture::from(proposed).inspect(move |_| drop(in_flight)).map(move |outcome| match outcome {
+        OptionFuture::from(proposed).map(move |outcome| match outcome {
             None | Some(Ok(Outcome::Queued(_))) => success,
             Some(_) => PublishOutcome::Failed,
         })
@@ -201,6 +200,12 @@ impl Republisher {
 }
 
 impl RoutedMessage {
+    /// Keep the guard of a retained message until all inboxes have it, so that no later value overtakes it.
+    #[must_use]
+    pub fn in_flight_guard(&self) -> Option<impl Send + use<>> {
+        self.in_flight.clone()
+    }
+
     /// Returns the inbox groups that get the message through its commit.
     #[must_use]
     pub fn inbox_groups(&self) -> Vec<InboxGroup> {
