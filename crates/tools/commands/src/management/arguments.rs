@@ -246,8 +246,8 @@ pub enum UsersCommand {
     Show(NamedArguments),
     /// Create a user, or change its role or password.
     ///
-    /// With `--role`, an existing user keeps its password unless you give one with `< FILE`, `--new-password` or its
-    /// variable. A pipe on standard input is then an error; add `< /dev/null` to change only the role.
+    /// With `--role`, an existing user keeps its password unless you give one. A pipe or file on standard input is read
+    /// only with `--password-stdin`. In a script, add `< /dev/null` to change only the role.
     Set(Change<UserSetArguments>),
     /// Add a user.
     #[command(hide = true)]
@@ -296,8 +296,12 @@ pub struct UserSetArguments {
     /// The user's role. By default the current one, or client for a new user.
     #[arg(long, value_enum, value_name = "ROLE")]
     pub(crate) role: Option<UserRole>,
-    #[command(flatten)]
-    pub(crate) new: NewPasswordArguments,
+    /// The user's password.
+    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_NEW_PASSWORD", hide_env_values = true)]
+    pub(crate) new_password: Option<String>,
+    /// Read the user's password from standard input, which must have exactly one line.
+    #[arg(long, conflicts_with = "new_password")]
+    pub(crate) password_stdin: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }

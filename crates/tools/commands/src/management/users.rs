@@ -21,7 +21,7 @@ use rollcall_text_files::{SecretFile, secret_warning};
 use serde_json::json;
 use std::{
     fs::File,
-    io::{self, BufRead as _, Read as _, Seek as _},
+    io::{self, BufRead as _, IsTerminal as _, Read},
     os::{fd::AsFd as _, unix::fs::FileTypeExt as _},
 };
 
@@ -87,11 +87,16 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
         Err(failure) if matches!(failure.messages(), [why] if why.starts_with("404:")) => false,
         Err(failure) => return Err(failure),
     };
-    let keeps_password = exists && role.is_some() && arguments.new.new_password.is_none() && !stdin_has_password()?;
-    let password = if keeps_password { None } else { Some(password(&arguments.new)?) };
+    let password = password_to_set(arguments, !exists || role.is_none())?;
+    let keeps_password = password.is_none();
     let body = json!(GivenUser { role, password: password.clone(), ..GivenUser::default() }).to_string();
     if *dry_run {
-        return dry_run_put(&arguments.api, &path, &[], &body);
+        dry_run_put(&arguments.api, &path, &[], &body)?;
+        if !keeps_password && !arguments.api.json {
+            let effect = if exists { "get the new password" } else { "be added" };
+            output::print_stderr(format_args!("note: {} would {effect}", printable(name)));
+        }
+        return Ok(());
     }
     let user: Received<User> = serde_json::from_slice(&api.send(Method::Put, &path, &[], &body)?)
         .map_err(|_| Failure::new("the response is not a user"))?;
@@ -107,24 +112,47 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
     output::print_result(arguments.api.json, &user.json, sentence)
 }
 
-fn stdin_has_password() -> Result<bool, Failure> {
-    let found = io::stdin().as_fd().try_clone_to_owned().and_then(|input| has_password(&File::from(input)));
-    found.map_err(|error| Failure::io("cannot read standard input", &error))?.ok_or_else(|| {
-        Failure::new(
-            "the user exists, and the pipe on standard input may or may not hold a password; nothing was changed. \
-             To keep the password, add `< /dev/null`. To change it, use `< FILE` or ROLLCALL_NEW_PASSWORD, or omit --role",
-        )
-    })
+/// Reads a pipe or file only on request, because it may never end, or may hold the input of a shell's loop.
+fn password_to_set(arguments: &UserSetArguments, is_required: bool) -> Result<Option<String>, Failure> {
+    if arguments.password_stdin {
+        let password = read_only_line(io::stdin().lock());
+        return password
+            .map(Some)
+            .map_err(|why| Failure::new(format!("cannot use the input of --password-stdin: {why}")));
+    }
+    let may_have_input = io::stdin().as_fd().try_clone_to_owned().is_ok_and(|input| is_redirected(&File::from(input)));
+    if let Some(password) = &arguments.new_password {
+        if may_have_input {
+            output::print_stderr(
+                "note: the password is from --new-password or its variable; standard input is not read",
+            );
+        }
+        return Ok(Some(password.clone()));
+    }
+    match (is_required, may_have_input) {
+        (true, _) if io::stdin().is_terminal() => {
+            output::print_stderr("type the new password, which will be visible, and press Enter");
+            password(&NewPasswordArguments { new_password: None }).map(Some)
+        }
+        (true, _) => {
+            Err(Failure::new("no password given; use --password-stdin, --new-password or ROLLCALL_NEW_PASSWORD"))
+        }
+        (false, true) => Err(Failure::new(
+            "standard input is a pipe or file; nothing was changed. Add --password-stdin to read the password from \
+             it, or `< /dev/null` to change only the role",
+        )),
+        (false, false) => Ok(None),
+    }
 }
 
-/// Returns `None` for a pipe or socket, because reading it could block forever or take a line from a shell's loop.
-/// A file that is partly read belongs to such a loop.
-fn has_password(mut input: &File) -> io::Result<Option<bool>> {
-    let metadata = input.metadata()?;
-    if metadata.is_file() {
-        return Ok(Some(metadata.len() > 0 && input.stream_position()? == 0));
-    }
-    Ok(metadata.file_type().is_char_device().then_some(false))
+/// Returns false for a terminal and for the null device.
+fn is_redirected(input: &File) -> bool {
+    input.metadata().is_ok_and(|metadata| !metadata.file_type().is_char_device())
+}
+
+fn read_only_line(input: impl Read) -> Result<String, String> {
+    let line = SecretFile::read(input)?.secret()?;
+    if line.contains(['\r', '\n']) { Err("it has more than one line".to_owned()) } else { Ok(line) }
 }
 
 fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
@@ -205,15 +233,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_unread_file_replaces_a_password_and_a_pipe_is_ambiguous() {
-        let mut file = tempfile::NamedTempFile::new().unwrap();
-        assert_eq!(has_password(file.as_file()).unwrap(), Some(false));
-        std::fs::write(file.path(), "a\nb\n").unwrap();
-        assert_eq!(has_password(file.as_file()).unwrap(), Some(true));
-        file.read_exact(&mut [0; 2]).unwrap();
-        assert_eq!(has_password(file.as_file()).unwrap(), Some(false));
-        assert_eq!(has_password(&File::open("/dev/null").unwrap()).unwrap(), Some(false));
+    fn a_pipe_and_even_an_empty_file_count_as_input() {
         let (reader, _writer) = io::pipe().unwrap();
-        assert_eq!(has_password(&File::from(std::os::fd::OwnedFd::from(reader))).unwrap(), None);
+        assert!(is_redirected(&File::from(std::os::fd::OwnedFd::from(reader))));
+        assert!(is_redirected(&tempfile::tempfile().unwrap()));
+        assert!(!is_redirected(&File::open("/dev/null").unwrap()));
+    }
+
+    #[test]
+    fn a_password_on_standard_input_is_exactly_one_line() {
+        for input in ["a b", "a b\n", "\u{feff}a b\r\n"] {
+            assert_eq!(read_only_line(input.as_bytes()).unwrap(), "a b");
+        }
+        for input in ["", "\n", "a\nb\n", "\na"] {
+            assert!(read_only_line(input.as_bytes()).is_err(), "{input:?}");
+        }
     }
 }
