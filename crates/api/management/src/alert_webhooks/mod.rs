@@ -21,23 +21,25 @@ use draft::Draft;
 use rollcall_api_model::{AlertSetup, AlertWebhook, AlertWebhooks, ChangeAction, GivenAlertSetup, ManifestPlan};
 use rollcall_cluster::{Condition, ResourceKey, Resources};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_resources::{AlertRuleKind, DynResourceKind, ResourceKind as _, SinkKind, decode_json};
+use rollcall_resources::{AlertRuleKind, DynResourceKind, ResourceKind as _, RuleKind, SinkKind, decode_json};
 use serde_json::Value;
 
 fn has_webhook(resources: &Resources, name: &str) -> bool {
     parts::keys(name).iter().all(|key| parts::is_part(resources, key))
 }
 
-/// A prune touches only the chosen sections, so it can delete an alert rule without its webhook.
-pub(crate) fn warn_of_leftovers(resources: &Resources, report: &mut ManifestPlan) {
+/// Rejects a prune that deletes an alert rule but not its webhook, which a later rule of that name would inherit.
+/// The sink alone receives no alerts, and may stay for other rules.
+pub(crate) fn reject_leftovers(resources: &Resources, report: &mut ManifestPlan) {
     let deleted: Vec<_> =
         report.changes.iter().filter(|one| one.action == ChangeAction::Delete).map(|one| &one.target).collect();
     for name in deleted.iter().filter(|one| one.section == AlertRuleKind::PATH).map(|one| &one.name) {
-        if has_webhook(resources, name) && !deleted.iter().any(|one| one.section == SinkKind::PATH && one.name == *name)
+        if has_webhook(resources, name) && !deleted.iter().any(|one| one.section == RuleKind::PATH && one.name == *name)
         {
-            let message =
-                format!("its webhook remains; prune its sink and rule too, or run `rollcall alerts remove {name}`");
-            report.warnings.push(rollcall_manifest::finding(AlertRuleKind::PATH, name, "", message));
+            let message = format!(
+                "its webhook would remain; prune its sink and rule too, or run `rollcall alerts remove {name}`"
+            );
+            report.errors.push(rollcall_manifest::finding(AlertRuleKind::PATH, name, "", message));
         }
     }
 }
@@ -128,7 +130,7 @@ pub(crate) async fn has_parts(call: &Call<'_>, name: &str) -> Result<bool, Probl
     call.read_state(|state| parts::keys(name).iter().any(|key| parts::is_part(state.resources(), key)))
 }
 
-/// Deletes an alert rule and its webhook, or the webhook that a pruned alert rule has left.
+/// Deletes an alert rule and its webhook, or a webhook that has no alert rule.
 pub(crate) async fn delete_with_rule(
     call: &Call<'_>,
     request: &Request,

@@ -38,7 +38,7 @@ pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan
         call.record_audit(AuditAction::CompareSecrets, &keys.join(", "), &format!("resources: {}", keys.len())).await?;
     }
     call.read_state(|state| sso_names::reject_planned(state, &mut plan.report))?;
-    call.read_state(|state| alert_webhooks::warn_of_leftovers(state.resources(), &mut plan.report))?;
+    call.read_state(|state| alert_webhooks::reject_leftovers(state.resources(), &mut plan.report))?;
     if !given.discard_records {
         records::reject_stuck(call, &mut plan.report).await?;
     }

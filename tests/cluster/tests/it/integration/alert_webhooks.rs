@@ -51,13 +51,21 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     run("remove down", 0, "is removed");
     assert_eq!(counts(), [1, 0, 0, 0]);
 
-    // The webhook of a pruned rule is reported, is not inherited, and can be removed.
+    // A prune cannot leave a webhook behind.
     run(&format!("{set} --no-test"), 0, "is stored");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "[alert-rules]").unwrap();
     let prune = ["apply", file.path().to_str().unwrap(), "--prune=alert-rules"];
     let (exit, text) = outcome(cli(&cluster, (0, ADMIN), &prune).output());
-    assert!(exit == Some(0) && text.contains("its webhook remains"), "{text}");
+    assert!(exit == Some(1) && text.contains("its webhook would remain"), "{text}");
+    assert_eq!(counts(), [1; 4]);
+
+    // A webhook that was stored without its alert rule is not inherited, and can be removed.
+    let parts = ["sinks/down", "rules/down"].map(|path| (path, get(&cluster, 0, path)));
+    run("remove down", 0, "is removed");
+    for (path, body) in parts {
+        put(&cluster, path, &body);
+    }
     run("set down --fleet trucks --offline-for 1h", 1, "--no-webhook");
     run("remove down", 0, "is removed");
     assert_eq!(counts(), [1, 0, 0, 0]);

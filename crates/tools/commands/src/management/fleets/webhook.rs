@@ -28,7 +28,7 @@ pub(super) struct WebhookArguments {
 }
 
 impl WebhookArguments {
-    /// A prune can leave a webhook behind, and a new rule must not post to its URL unnoticed.
+    /// A manifest can store a webhook without an alert rule, and a new rule must not post to its URL unnoticed.
     pub(super) fn reject_leftover(&self, NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
         if self.webhook.is_some() || self.no_webhook {
             return Ok(());
