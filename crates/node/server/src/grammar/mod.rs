@@ -10,8 +10,8 @@ use std::ffi::OsString;
 /// Nouns that can only be listed, and therefore have no subcommands.
 const LIST_ONLY: [&str; 7] = ["alarms", "audit", "listeners", "nodes", "rejections", "settings", "topics"];
 
-/// What the pattern of noun and verb suggests where no such subcommand exists: the noun, the next words, and their meaning.
-const PHRASES: [(&str, &[&str], &str); 9] = [
+/// Subcommands that users expect but that do not exist: the noun, the next words, and their meaning.
+const PHRASES: [(&str, &[&str], &str); 10] = [
     ("alerts", &["rules", "list"], "rules"),
     ("alerts", &["rules", "show"], "show"),
     ("alerts", &["rules", "set"], "set"),
@@ -21,9 +21,10 @@ const PHRASES: [(&str, &[&str], &str); 9] = [
     ("alerts", &["mutes", "remove"], "unmute"),
     ("nodes", &["show"], "--node"),
     ("resources", &["kinds", "list"], "kinds"),
+    ("subscriptions", &["show"], "list"),
 ];
 
-/// Verbs of other tools, which work for every noun that has ours.
+/// Subcommands of other tools, which work for every noun that has ours.
 const SYNONYMS: [(&str, &str); 2] = [("delete", "remove"), ("get", "show")];
 
 /// Flags of earlier releases that take a bare number: the commands, the old flag, the current flag and the unit.
@@ -58,23 +59,23 @@ pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsStrin
         words.remove(2);
     }
     if let Some(command) = root.find_subcommand(&noun) {
-        replace_verb(command, &mut words);
+        replace_subcommand(command, &mut words);
     }
     replace_numeric_flags(&noun, &mut words);
     words
 }
 
-fn replace_verb(noun: &Command, words: &mut Vec<OsString>) {
+fn replace_subcommand(noun: &Command, words: &mut Vec<OsString>) {
     let rest: Vec<&str> = words.iter().skip(2).map(|word| word.to_str().unwrap_or_default()).collect();
-    let has = |verb: &str| noun.find_subcommand(verb).is_some();
+    let has = |subcommand: &str| noun.find_subcommand(subcommand).is_some();
     let phrase = PHRASES.into_iter().find(|&(name, phrase, _)| name == noun.get_name() && rest.starts_with(phrase));
     let synonym = SYNONYMS.into_iter().find(|&(other, ours)| rest.starts_with(&[other]) && !has(other) && has(ours));
-    let (length, verb) = match (phrase, synonym) {
-        (Some((_, phrase, verb)), _) => (phrase.len(), verb),
-        (None, Some((_, verb))) => (1, verb),
+    let (length, subcommand) = match (phrase, synonym) {
+        (Some((_, phrase, subcommand)), _) => (phrase.len(), subcommand),
+        (None, Some((_, subcommand))) => (1, subcommand),
         (None, None) => return,
     };
-    words[2] = verb.into();
+    words[2] = subcommand.into();
     words.drain(3..2 + length);
 }
 

@@ -153,6 +153,7 @@ fn another_spelling_gives_the_same_arguments() {
         ("alerts rules list --json", "alerts rules --json"),
         ("alerts mutes list", "alerts mutes"),
         ("alerts mutes remove m", "alerts unmute m"),
+        ("subscriptions show a", "subscriptions list a"),
         ("nodes show n1", "nodes --node n1"),
         ("nodes --resources", "nodes list --resources"),
         ("refusals list", "rejections list list"),
@@ -183,7 +184,7 @@ fn every_visible_command_is_in_one_group_of_the_help() {
 }
 
 #[test]
-fn the_help_shows_only_the_common_verbs_and_no_unit_in_a_flag() {
+fn the_help_shows_only_the_common_subcommands_and_no_unit_in_a_flag() {
     let root = Cli::command();
     assert!(LIST_ONLY.into_iter().all(|noun| !root.find_subcommand(noun).unwrap().has_subcommands()));
     let mut pending = vec![&root];

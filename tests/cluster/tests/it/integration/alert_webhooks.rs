@@ -29,6 +29,8 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     run(&set.replace("://", "://a:b@"), 1, "--header");
     run(&set, 1, "--no-test");
     run(&format!("{set} --header X-Key:hidden --dry-run"), 0, "nothing was changed");
+    run(&format!("{set} --dry-run"), 0, "would post to the URL of --webhook");
+    run(&set.replace("for 1s", "for 367d"), 1, "change --offline-for");
     assert_eq!(counts(), [0; 4]);
 
     run(&format!("{set} --header X-Key:hidden"), 0, "accepted a test notification");

@@ -180,10 +180,11 @@ fn rules(arguments: &ManagementArguments) -> Result<(), Failure> {
 fn set(arguments: &RuleArguments, dry_run: bool) -> Result<(), Failure> {
     let setup = arguments.destination.setup(arguments.body(), arguments.selector.body()?)?;
     arguments.destination.reject_leftover(&arguments.rule)?;
-    match setup {
+    let result = match setup {
         Some(setup) => webhook::set_up(&arguments.rule, setup, dry_run),
         None => RULES.put(&arguments.rule, arguments.body(), dry_run),
-    }
+    };
+    result.map_err(|failure| arguments.with_option(failure))
 }
 
 fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
@@ -212,7 +213,8 @@ fn delivery(status: Result<SinkStatus, Failure>) -> String {
     match status {
         Ok(SinkStatus { state, pending, dead, dropped, error, .. }) => {
             let error = error.map(|error| format!(": {error}")).unwrap_or_default();
-            format!("{state}, {pending} pending, {dead} dead letters, {} dropped{error}", dropped.spool_full)
+            let letters = if dead == 1 { "letter" } else { "letters" };
+            format!("{state}, {pending} pending, {dead} dead {letters}, {} dropped{error}", dropped.spool_full)
         }
         Err(failure) => format!("unknown: {}", failure.messages().join("; ")),
     }
@@ -237,6 +239,23 @@ fn mute_row(mute: &Value) -> Vec<String> {
 }
 
 impl RuleArguments {
+    /// Adds the option to an error of the node, which names only the field.
+    fn with_option(&self, failure: Failure) -> Failure {
+        let options = [
+            ("for_s", "--offline-for", self.offline_for),
+            ("for_s", "--silent-for", self.silent_for),
+            ("for_s", "--for", self.below_for),
+            ("window_s", "--within", self.within),
+        ];
+        let advice = options.into_iter().find_map(|(field, option, seconds)| {
+            let (seconds, prefix) = (seconds?, format!("422: {field}:"));
+            let is_named = failure.messages().iter().any(|message| message.starts_with(&prefix));
+            is_named.then(|| format!("change {option}, which sets {field} to {seconds} seconds"))
+        });
+        let Some(advice) = advice else { return failure };
+        Failure::from_messages([failure.messages().to_vec(), vec![advice]].concat())
+    }
+
     fn body(&self) -> Value {
         let (kind, for_s) = match (self.offline_for, self.silent_for, self.disconnects) {
             (Some(_), ..) => ("offline", self.offline_for),

@@ -100,7 +100,17 @@ pub(super) fn set_up(rule: &NameArguments, mut setup: GivenAlertSetup, dry_run: 
     }
     let (path, body) = (format!("{}/setup", RULES.path_of(&rule.name)), json!(setup).to_string());
     if dry_run {
-        return dry_run_put(&rule.api, &path, &[], &body).map_err(|failure| with_options(&failure));
+        dry_run_put(&rule.api, &path, &[], &body).map_err(|failure| with_options(&failure))?;
+        if !rule.api.json && (setup.webhook.is_some() || setup.remove_webhook) {
+            // The URL is not repeated, because it may contain a secret.
+            let effect = if setup.remove_webhook {
+                "have no webhook"
+            } else {
+                "post to the URL of --webhook, which was not tested"
+            };
+            output::print_stderr(format_args!("note: alert rule {} would {effect}", printable(&rule.name)));
+        }
+        return Ok(());
     }
     let response = Api::streaming(&rule.api, CONNECTION_TEST_TIMEOUT)?
         .send(Method::Put, &path, &[], &body)
