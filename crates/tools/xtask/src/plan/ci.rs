@@ -7,12 +7,15 @@ use super::scenarios::cluster;
 use super::{DRILL_TIMEOUT, build_binaries, step};
 use crate::step::{Step, StepTimeout};
 
-/// CI skips these slow tests, and runs the same faults against Kafka, on a smaller cluster or with fewer seeds.
+/// CI skips these slow tests, and runs the same faults in the simulation, on a smaller cluster or with fewer seeds.
 /// `verify` and the campaign run them.
-const LONG_TESTS: [&str; 22] = [
+const LONG_TESTS: [&str; 30] = [
     "fleet_mutants::",
     "seeds::no_seed_breaks_a_promise",
     "a_large_cluster_loses_four_nodes",
+    "the_sdks_for_java_node_and_go",
+    // The conformance scenarios run each connector against its server.
+    "kafka_loses_nothing_through_outages",
     "rocketmq_loses_nothing_through_outages",
     "an_mqtt_bridge_loses_nothing_through_outages",
     "an_http_sink_loses_nothing_through_outages",
@@ -26,6 +29,8 @@ const LONG_TESTS: [&str; 22] = [
     "fleet::login_overload::",
     "importing::many_users::",
     "under_churn_and_messages",
+    "an_offline_session_with_100_messages",
+    "the_quota_follows_demand",
     "sustained_load_keeps_memory",
     "bystander::a_bystander_does_no_work_for_other",
     // The simulation and a shorter scenario test the same faults.
@@ -34,6 +39,11 @@ const LONG_TESTS: [&str; 22] = [
     "fleet::node_loss::",
     "under_churn_and_crashes",
     "inboxes::membership::",
+    // Shorter scenarios cut the power, replace disks and restart nodes with open alerts.
+    "a_backlog_survives_replacing_every_disk",
+    "a_backlog_survives_a_power_loss",
+    "power_loss_of_one_node_and_silence_of_another",
+    "fleet::alerts::outages::",
 ];
 
 /// The scenario modules that `cargo xtask test` runs. They need neither root nor other programs, and none runs alone.
