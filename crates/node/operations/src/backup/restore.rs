@@ -46,7 +46,7 @@ const RESUME_SERVING_TIMEOUT: Duration = Duration::from_secs(10);
 const INBOX_BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for a new cluster to adopt the stored format that the backup's resources need.
 const FORMAT_ADOPTION_TIMEOUT: Duration = Duration::from_secs(15);
-/// Delay before a failed proposal of session data is retried.
+/// Delay before a failed read or proposal is retried.
 const PART_RETRY_DELAY: Duration = Duration::from_millis(100);
 const IDENTITIES_PER_BATCH: usize = 1000;
 
@@ -148,12 +148,12 @@ impl RestoreJob {
 
     async fn begin(&self, head: &BackupHeader) -> Result<ActiveRestore, RestoreError> {
         let backup = head.id;
-        let (present, earlier) = self
-            .with_cluster_state(|state| {
-                let earlier = state.restore().map(|restore| (restore.backup(), restore.completed_at().is_some()));
-                Some((state.settings()?.partitions, earlier))
-            })
-            .ok_or(RestoreError::Unavailable)?;
+        let bootstrapped = self.wait_for(|state| {
+            let earlier = state.restore().map(|restore| (restore.backup(), restore.completed_at().is_some()));
+            Some((state.settings()?.partitions, earlier))
+        });
+        let (present, earlier) =
+            tokio::time::timeout(PART_TIMEOUT, bootstrapped).await.map_err(|_| RestoreError::Unavailable)?;
         if present != head.partitions {
             return Err(RestoreError::PartitionCountMismatch);
         }
@@ -194,8 +194,19 @@ impl RestoreJob {
         Ok(begun)
     }
 
-    /// Fails if the cluster has a client record, a retained message or a device identity. It reads only the first page of each.
+    /// A new cluster asks for its backup before all its partitions have a leader.
     async fn ensure_empty(&self, partitions: u16) -> Result<(), RestoreError> {
+        let until = Instant::now() + PART_TIMEOUT;
+        loop {
+            match self.check_empty(partitions).await {
+                Err(RestoreError::Unavailable) if Instant::now() < until => tokio::time::sleep(PART_RETRY_DELAY).await,
+                result => return result,
+            }
+        }
+    }
+
+    /// Fails if the cluster has a client record, a retained message or a device identity. It reads only the first page of each.
+    async fn check_empty(&self, partitions: u16) -> Result<(), RestoreError> {
         let query = ClientListQuery { limit: 1, ..ClientListQuery::default() };
         let page = self.replication.queries().stored_clients(query).await.map_err(|_| RestoreError::Unavailable)?;
         let mut empty = page.clients.is_empty() && page.next.is_none();

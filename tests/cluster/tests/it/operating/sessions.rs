@@ -160,7 +160,8 @@ fn a_backup_stores_each_message_once_and_a_repeated_restore_adds_no_duplicates()
     let mut cluster = Cluster::awaiting_restore(options());
     let (admin, authorization) = (cluster.nodes[2].addresses.admin, basic(ADMIN.0, ADMIN.1));
     let send = |bytes: &[u8]| http::post(admin, "/api/v1/backup", &[("Authorization", &authorization)], bytes).unwrap();
-    assert_eq!(send(&file[..file.len() / 2]).status, 400);
+    let truncated = send(&file[..file.len() / 2]);
+    assert_eq!(truncated.status, 400, "{}", truncated.text());
     let restored = parsed(&send(&file));
     assert_eq!((&restored["sessions"], &restored["queued_messages"]), (&json!(24), &json!(24 * 13)));
     cluster.wait_ready();
