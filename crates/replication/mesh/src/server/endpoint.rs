@@ -132,7 +132,10 @@ impl MeshService for Endpoint {
                     challenge.ok_or_else(|| Status::failed_precondition("this connection has no pending challenge"))?;
                 let (caller, welcome) = self.authenticate_caller(&claim, &challenge).inspect_err(|refusal| {
                     self.links.local.metrics.rejected.increment(1);
-                    self.links.local.log_refusal(refusal.message());
+                    // A starting node rejects its peers until it has an id, which is no fault.
+                    if refusal.code() != tonic::Code::Unavailable {
+                        self.links.local.log_refusal(refusal.message());
+                    }
                 })?;
                 session.accept(caller);
                 hello_reply::Step::Welcome(welcome)
