@@ -89,3 +89,5 @@ pub const REVOCATION_LISTS: u8 = 9;
 pub const STORED_SUBSCRIPTIONS: u8 = 9;
 /// A partition's leader confirms to other nodes that its retained wills are committed.
 pub const RETAINED_WILL_FLUSHES: u8 = 9;
+/// The audit record of a batch names its resources.
+pub const AUDITED_BATCH_NAMES: u8 = 9;

@@ -342,7 +342,7 @@ impl ManagedChange {
 
     /// Returns a description for the audit log. It never contains secrets.
     #[must_use]
-    pub fn detail(&self) -> String {
+    pub fn detail(&self, format: u8) -> String {
         match self {
             ManagedChange::PutUser(user) => format!("role {}", user.role.name()),
             ManagedChange::SetUserRole { role, .. } => format!("role {}", role.name()),
@@ -374,7 +374,7 @@ impl ManagedChange {
                 let number = update.list.number.as_deref().unwrap_or("none");
                 truncate_note(&format!("number {number}, issuer {:?}", update.list.issuer_name))
             }
-            ManagedChange::ChangeResources(batch) => batch.summary(),
+            ManagedChange::ChangeResources(batch) => truncate_note(&batch.summary(format)),
             ManagedChange::ImportUsers(import) => {
                 let mode = if import.replace { ", replacing passwords" } else { "" };
                 format!("{} users{mode}", import.users.len())

@@ -76,10 +76,17 @@ impl ResourceBatch {
         kinds.join(", ")
     }
 
-    /// Returns the number of changes, for the audit log.
-    pub(crate) fn summary(&self) -> String {
+    /// Describes the changes for the audit log. All replicas must write the same text, so it depends on the format.
+    pub(crate) fn summary(&self, format: u8) -> String {
         let puts = self.puts().count();
-        format!("{puts} put, {} deleted", self.0.len() - puts)
+        let mut summary = format!("{puts} put, {} deleted", self.0.len() - puts);
+        if format >= formats::AUDITED_BATCH_NAMES {
+            summary.extend(self.0.iter().map(|(_, change)| {
+                let verb = if change.as_put().is_some() { "put" } else { "deleted" };
+                format!("; {verb} {}/{}", change.key().kind, change.key().name)
+            }));
+        }
+        summary
     }
 }
 

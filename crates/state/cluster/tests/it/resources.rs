@@ -163,6 +163,12 @@ fn a_batch_takes_effect_entirely_or_not_at_all_and_has_one_audit_record() {
     assert_eq!(cluster.always(3, batch(["a", "b"].map(key).map(ResourceChange::Delete))), ClusterOutcome::Done);
     let audit: Vec<_> = cluster.state.access().audit().iter().map(|one| (&*one.object, &*one.detail)).collect();
     assert_eq!(audit, [(KIND, "2 put, 0 deleted"), (KIND, "0 put, 2 deleted")]);
+
+    cluster.apply(ClusterChange::AdoptFormat { version: 9, asked: [NodeId(1)].into() });
+    cluster.always(4, put("a", "1", &[]));
+    cluster.always(5, batch([ResourceChange::Put(resource("b", "1", &[])), ResourceChange::Delete(key("a"))]));
+    let record = cluster.state.access().audit().iter().next_back().unwrap();
+    assert_eq!(record.detail, "1 put, 1 deleted; put sinks/b; deleted sinks/a");
 }
 
 #[test]

@@ -36,6 +36,6 @@ fn a_deletion_of_users_keeps_its_bytes() {
 
 #[test]
 fn the_audit_detail_counts_the_users() {
-    assert_eq!(delete("a").detail(), "1 user");
-    assert_eq!(delete("a b").detail(), "2 users");
+    assert_eq!(delete("a").detail(8), "1 user");
+    assert_eq!(delete("a b").detail(8), "2 users");
 }
