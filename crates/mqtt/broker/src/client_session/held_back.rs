@@ -6,12 +6,15 @@ use rollcall_session::{Delivery, OfferResult, Queue, QueueLimits, QueueUsage};
 use rollcall_types::{Message, QoS};
 use std::{
     collections::{HashMap, HashSet},
+    hash::BuildHasher as _,
     time::Duration,
 };
 use tokio::time::Instant;
 
 /// Maximum number of topics tracked as having a newer live message. If there are more, the current page is read again.
 const TRACKED_TOPICS_MAX: usize = 4096;
+/// Maximum number of a client's own retained messages that are tracked. Further ones count as stored before its SUBSCRIBE.
+const OWN_MESSAGES_MAX: usize = 100_000;
 
 /// Live messages that are delayed until retained messages are queued, and the number of operations that are delaying
 /// them.
@@ -85,6 +88,8 @@ pub(crate) struct SupersededTopics {
     pub(super) subscribe: u64,
     /// The QoS at which each topic's latest message was published, and the SUBSCRIBE that it followed.
     topics: HashMap<String, (QoS, u64)>,
+    /// The hash of each retained message that the client itself has published, and the SUBSCRIBE that it followed.
+    own_messages: HashMap<u64, u64>,
     is_reading: bool,
     overflowed: bool,
 }
@@ -100,6 +105,22 @@ impl SupersededTopics {
         } else {
             self.overflowed = true;
         }
+    }
+
+    pub(super) fn insert_own(&mut self, message: &Message) {
+        if self.own_messages.len() < OWN_MESSAGES_MAX {
+            self.own_messages.insert(self.hash(message), self.subscribe);
+        }
+    }
+
+    pub(super) fn is_own_since(&self, subscribe: u64, message: &Message) -> bool {
+        !self.own_messages.is_empty()
+            && self.own_messages.get(&self.hash(message)).is_some_and(|follows| *follows >= subscribe)
+    }
+
+    /// It covers the payload, so that the previous value is still sent if the client's own is late or rejected.
+    fn hash(&self, message: &Message) -> u64 {
+        self.own_messages.hasher().hash_one((&message.topic, &message.payload[..]))
     }
 
     /// Messages from before the `subscribe` do not count (MQTT-3.8.4-4). Subscriptions are served in their order.

@@ -3,7 +3,7 @@
 
 use crate::client_session::{ClientSession, Inner, SessionClosed, end_congestion, held_back::HeldBackQueue};
 use rollcall_session::{Delivery, OfferResult, QueueLimits, QueueUsage};
-use rollcall_types::BootTime;
+use rollcall_types::{BootTime, Message};
 use std::{sync::atomic::Ordering, task::Waker, time::Duration};
 
 /// The result of offering a retained message to a session.
@@ -30,6 +30,18 @@ impl ClientSession {
     /// message.
     pub(crate) fn is_superseded(&self, topic: &str) -> bool {
         self.inner.lock().is_superseded(topic) == Some(true)
+    }
+
+    /// Call it before the client's retained message is stored, because a pending read may then return it.
+    pub(crate) fn record_own_retained(&self, message: &Message) {
+        if let Some(superseded) = &mut self.inner.lock().superseded {
+            superseded.insert_own(message);
+        }
+    }
+
+    /// Returns true if the client published this stored message after the SUBSCRIBE with that number.
+    pub(crate) fn is_own_since(&self, subscribe: u64, message: &Message) -> bool {
+        self.inner.lock().superseded.as_ref().is_some_and(|superseded| superseded.is_own_since(subscribe, message))
     }
 
     pub(crate) fn count_subscribe(&self) {

@@ -319,6 +319,9 @@ impl Publisher {
         acknowledged: bool,
     ) -> PublishProgress {
         let must_retain = message.retain && from.republished().is_none();
+        if must_retain && let Some(connection) = from.connection() {
+            connection.session.record_own_retained(message);
+        }
         if target_client(&message.topic).is_some() || (must_retain && acknowledged && self.pauses_for_commit(from)) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {

@@ -255,6 +255,10 @@ impl Retained {
         let mut messages: Vec<_> = messages.collect();
         messages
             .retain(|(message, _)| request.connection.passes_read_check(&message.topic, request.qos.min(message.qos)));
+        if self.subscriptions.is_no_local(&request.connection.session, &request.filter) {
+            // MQTT-3.8.3-3. No live copy supersedes these.
+            messages.retain(|(message, _)| !request.connection.session.is_own_since(request.subscribe, message));
+        }
         if let Some(condition) = self.subscriptions.condition_of(&request.connection.session, &request.filter) {
             for (message, kept_ago) in std::mem::take(&mut messages) {
                 let passes = |fields: &MessageFields<'_>| if_complete(fields, fields.passes(&condition));

@@ -290,6 +290,10 @@ impl Subscriptions {
             .is_some_and(|old| old.to_subscription(new.filter.clone()) == *new)
     }
 
+    pub(crate) fn is_no_local(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
+        self.inner.read().options(session, filter).is_some_and(|options| options.no_local)
+    }
+
     pub(crate) fn condition_of(
         &self,
         session: &Arc<ClientSession>,

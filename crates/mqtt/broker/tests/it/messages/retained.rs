@@ -2,11 +2,11 @@
 
 use crate::{
     fakes::FakeRetained,
-    world::{World, arrived, message, topics},
+    world::{World, arrived, message, now, requested, topics},
 };
 use rollcall_broker::{BrokerConfig, Extensions, PublishProgress};
 use rollcall_contracts::{ClaimEndListener, ClaimEndReason, DeliveryTarget, RetainError};
-use rollcall_session::{Delivery, PublishOutcome};
+use rollcall_session::{Delivery, PublishOutcome, RequestedSubscription};
 use rollcall_types::{Message, PartitionId, QoS};
 use std::{
     num::NonZeroU32,
@@ -315,4 +315,23 @@ async fn a_recently_retained_message_without_a_live_copy_is_still_delivered() {
     world.subscribe_for_retained(&a, None, "#");
     let got = arrived(a.connection(), 2).await;
     assert!(got.iter().all(|delivery| delivery.retain), "{got:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_local_excludes_the_stored_messages_that_the_client_published_after_its_subscribe() {
+    let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
+    store.failures.store(3, Ordering::SeqCst);
+    let a = world.connect("a").await;
+    let publish = |topic| world.broker.publisher.publish(a.connection(), &retained(topic, QoS::AtMostOnce), None);
+    publish("before").outcome().await;
+    let no_local = RequestedSubscription { no_local: true, ..requested("#") };
+    now(world.broker.subscriber.subscribe(a.connection(), None, &[], &[(no_local, None)]));
+    world.broker.retained.send_matching(a.connection(), None, vec![requested("#")]);
+    publish("after").outcome().await;
+    publish("replaced").outcome().await;
+    let foreign =
+        Message { payload: "of another client".into(), ..Message::clone(&retained("replaced", QoS::AtMostOnce)) };
+    *store.kept.lock().unwrap() =
+        vec![retained("after", QoS::AtMostOnce), retained("before", QoS::AtMostOnce), Arc::new(foreign)];
+    assert_eq!(flagged(&arrived(a.connection(), 2).await), [("before", true), ("replaced", true)]);
 }
