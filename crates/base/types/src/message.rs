@@ -38,6 +38,7 @@ impl MessageProperties {
     }
 
     #[must_use]
+    #[inline]
     pub fn trace_id(&self) -> Option<MessageId> {
         MessageId::parse(&self.user.get(self.published_user().len())?.1)
     }

@@ -44,7 +44,13 @@ impl TraceLog {
     /// Does nothing for a message without a trace id.
     pub fn record(&self, id: Option<MessageId>, client_id: &ClientId, event: TraceEvent) {
         // An id without a time only serves to detect duplicates.
-        let Some(id) = id.filter(|id| id.time().unix_ms() > 0) else { return };
+        if let Some(id) = id.filter(|id| id.time().unix_ms() > 0) {
+            self.append(id, client_id, event);
+        }
+    }
+
+    #[inline(never)]
+    fn append(&self, id: MessageId, client_id: &ClientId, event: TraceEvent) {
         let step = TraceStep { at_ms: wall_clock().unix_ms(), client_id: client_id.clone(), event };
         let steps = &mut *self.steps.lock();
         steps.open.push((id, step));

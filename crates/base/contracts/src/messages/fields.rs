@@ -34,7 +34,8 @@ pub type ConditionResults = BTreeMap<ConditionId, bool>;
 struct InlineLimit<'a> {
     known: &'a ConditionResults,
     remaining: Cell<usize>,
-    postponed: RefCell<BTreeMap<ConditionId, Arc<SubscriptionCondition>>>,
+    /// `None` while empty, because dropping even an empty map takes time for every message.
+    postponed: RefCell<Option<BTreeMap<ConditionId, Arc<SubscriptionCondition>>>>,
 }
 
 impl InlineLimit<'_> {
@@ -101,7 +102,7 @@ impl<'a> MessageFields<'a> {
 
     #[must_use]
     pub fn into_postponed(self) -> Vec<Arc<SubscriptionCondition>> {
-        self.limit.map(|limit| limit.postponed.into_inner().into_values().collect()).unwrap_or_default()
+        self.limit.and_then(|limit| limit.postponed.into_inner()).unwrap_or_default().into_values().collect()
     }
 
     #[must_use]
@@ -242,7 +243,9 @@ impl ConditionCheck for MessageFields<'_> {
         let result = cached.or_else(|| limit.known.get(&id).copied()).or_else(|| self.evaluate_inline(limit, parsed));
         match result {
             Some(result) => self.last_result.set(Some((id, result))),
-            None => drop(limit.postponed.borrow_mut().entry(id).or_insert_with(|| condition.clone())),
+            None => drop(
+                limit.postponed.borrow_mut().get_or_insert_default().entry(id).or_insert_with(|| condition.clone()),
+            ),
         }
         result
     }
@@ -255,7 +258,7 @@ impl ConditionCheck for MessageFields<'_> {
     }
 
     fn is_incomplete(&self) -> bool {
-        self.limit.as_ref().is_some_and(|limit| !limit.postponed.borrow().is_empty())
+        self.limit.as_ref().is_some_and(|limit| limit.postponed.borrow().is_some())
     }
 }
 

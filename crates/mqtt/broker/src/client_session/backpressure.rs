@@ -35,7 +35,14 @@ pub(crate) fn source_hash(client_id: &ClientId) -> u64 {
     !hash_of_client(client_id.as_str()) | 1
 }
 
+#[inline]
 pub(crate) fn is_from_source(part: &NodeDelivery) -> bool {
+    // Most messages have no hash.
+    part.client_hash != 0 && has_source_hash(part)
+}
+
+#[inline(never)]
+fn has_source_hash(part: &NodeDelivery) -> bool {
     let paces_itself = |id: &str| id.starts_with("$source/") || id.starts_with("$sink/");
     part.publisher.as_ref().is_some_and(|id| paces_itself(id.as_str()) && part.client_hash == source_hash(id))
 }

@@ -58,6 +58,7 @@ impl Connection {
     }
 
     /// Forgets that the topic had no subscriber, because a message to it has now matched one.
+    #[inline]
     pub(crate) fn record_matched(&self, topic: &str) {
         self.forget(|entry| entry.cause == UndeliveredCause::NoSubscriber && entry.topic == truncated(topic));
     }
@@ -68,6 +69,7 @@ impl Connection {
         self.forget(|entry| entry.cause == UndeliveredCause::NotSubscribed && filter_matches(filter, &entry.topic));
     }
 
+    #[inline]
     fn forget(&self, is_resolved: impl Fn(&Undelivered) -> bool) {
         if self.has_undelivered.load(Ordering::Relaxed) {
             let mut undelivered = self.undelivered.lock();

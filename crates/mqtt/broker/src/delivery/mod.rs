@@ -70,7 +70,7 @@ pub struct LocalDelivery {
     this: Weak<LocalDelivery>,
     evaluator: Arc<ConditionEvaluator>,
     /// The messages that are routed, but wait for the conditions of some sessions.
-    deferred: Arc<PublisherQueues>,
+    pub(crate) deferred: Arc<PublisherQueues>,
     /// The messages and wills that wait for conditions or lookups before they can be routed.
     pub(crate) unrouted: Arc<PublisherQueues>,
     config: Arc<BrokerConfig>,

@@ -45,6 +45,7 @@ impl MessageTagger {
     }
 
     /// Returns a copy with an id, if the message needs one.
+    #[inline]
     pub(crate) fn tag(&self, message: &Message) -> Option<Arc<Message>> {
         if !self.is_active.load(Ordering::Acquire)
             || message.qos == QoS::AtMostOnce

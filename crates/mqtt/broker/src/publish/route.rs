@@ -59,7 +59,8 @@ impl Publisher {
         let _routing = self.inboxes.routing.enter();
         let tagged = self.inboxes.tagger.tag(message);
         let message = tagged.as_ref().unwrap_or(message);
-        if let Some(relief) = self.routing_backpressure(from.client_id()) {
+        let has_waiting = !self.delivery.unrouted.is_empty() || !self.delivery.deferred.is_empty();
+        if has_waiting && let Some(relief) = self.routing_backpressure(from.client_id()) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 relief.await;
@@ -67,7 +68,7 @@ impl Publisher {
             })));
         }
         let publisher = Some(from.client_id());
-        let (own, _) = self.delivery.unrouted.bytes(publisher);
+        let own = if has_waiting { self.delivery.unrouted.bytes(publisher).0 } else { 0 };
         if (own == 0 || Mutant::WaitingMessagesOvertaken.is_on())
             && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher), None)
         {
@@ -77,7 +78,6 @@ impl Publisher {
     }
 
     /// Returns a future if too many of the publisher's messages are waiting.
-    #[inline]
     pub(super) fn routing_backpressure(&self, publisher: &ClientId) -> Option<BoxFuture<'static, ()>> {
         let (publisher, unrouted) = (Some(publisher), &self.delivery.unrouted);
         let (own, total) = unrouted.bytes(publisher);

@@ -14,6 +14,7 @@ type MessageIds = BTreeMap<NonZeroU16, MessageId>;
 pub(crate) struct TracedInFlight(Option<Box<MessageIds>>);
 
 impl TracedInFlight {
+    #[inline]
     pub(crate) fn on_publish(
         &mut self,
         broker: &Broker,
@@ -28,6 +29,7 @@ impl TracedInFlight {
         trace(broker, outbound, Some(id), event);
     }
 
+    #[inline]
     pub(crate) fn on_acknowledgement(&mut self, broker: &Broker, outbound: &Outbound, packet: &Packet) {
         let Some(in_flight) = &mut self.0 else { return };
         let (packet_id, event) = match *packet {

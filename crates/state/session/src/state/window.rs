@@ -92,6 +92,7 @@ impl Window {
 
     /// Returns the next packet from an earlier connection that must be resent. A PUBREL is always allowed; a PUBLISH
     /// only while the messages in flight on this connection do not fill the window.
+    #[inline]
     pub(crate) fn next_resend(&mut self, size: &WindowSize, now: BootTime) -> Option<Outgoing> {
         let next = self.in_flight.get(self.sent)?;
         let packet_id = packet_id(next.sequence);
