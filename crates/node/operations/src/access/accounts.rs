@@ -179,7 +179,11 @@ impl UserSource for ReplicatedAccounts {
     }
 
     fn is_available(&self) -> bool {
-        self.revision.load(Ordering::SeqCst) != 0
+        // The readiness check may see the bootstrap before `watch_access_changes` does.
+        if self.version() == 0 {
+            self.refresh();
+        }
+        self.version() != 0
     }
 }
 
