@@ -12,7 +12,7 @@ use crate::{
         batch_pacing::BatchPacing,
         displaced::{self, DisplacedClaim},
         read_point::{ReadPointQuery, ReadPointResult, ReadPoints},
-        reply::{Outbox, ReplyTarget},
+        reply::{BatchReceiver, Outbox, ReplyTarget},
         wire,
     },
 };
@@ -53,7 +53,7 @@ struct Submission {
 struct Inner {
     groups: Arc<Groups>,
     points: Arc<ReadPoints>,
-    lanes: RwLock<BTreeMap<NodeId, mpsc::Sender<PendingStatusQuery>>>,
+    lanes: RwLock<BTreeMap<LaneKey, mpsc::Sender<PendingStatusQuery>>>,
     tasks: TaskTracker,
     stop: CancellationToken,
     metrics: Metrics,
@@ -62,11 +62,21 @@ struct Inner {
     earlier_points: parking_lot::Mutex<BTreeMap<PartitionId, ReadPointResult>>,
 }
 
+/// Forwarded queries have a queue of their own, because their target needs a read point to answer them. If read points
+/// waited behind them, the nodes could wait for each other in a cycle.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct LaneKey {
+    target: NodeId,
+    is_forwarded: bool,
+}
+
 struct PendingStatusQuery {
     partition: PartitionId,
     client_id: ClientId,
     deadline: Instant,
     reply: ReplyTarget,
+    /// False if the query must fail when this node has no replica.
+    may_forward: bool,
     /// The span of the originating request, if that request is traced.
     span: Span,
 }
@@ -105,14 +115,14 @@ impl Reader {
     pub(crate) async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
         // The client id is arbitrary, because only the query's read point is used.
         let client_id = ClientId::new("-").map_err(|_| StatusError::NotReady)?;
-        self.query(partition, client_id).await.map(|answer| answer.index)
+        self.query(partition, client_id, false).await.map(|answer| answer.index)
     }
 
     /// Returns a client's status. Fails instead of guessing if the status cannot be confirmed within the status
     /// deadline.
     pub(crate) async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError> {
         let partition = self.inner.groups.partition_of(&client_id);
-        self.query(partition, client_id).await
+        self.query(partition, client_id, true).await
     }
 
     /// Submits status queries without waiting, and returns their deadline. They pass to the replication threads in one
@@ -128,7 +138,32 @@ impl Reader {
         deadline
     }
 
-    async fn query(&self, partition: PartitionId, client_id: ClientId) -> Result<OnlineStatus, StatusError> {
+    /// Runs a peer's queries on the local replicas. A result is `None` if its client id is, or if the status cannot be
+    /// confirmed in time.
+    pub(crate) async fn statuses(&self, client_ids: Vec<Option<ClientId>>) -> Vec<Option<OnlineStatus>> {
+        let deadline = Instant::now() + self.inner.groups.config().status_deadline;
+        let receiver = Arc::new(BatchReceiver::new(client_ids.len(), client_ids.iter().flatten().count()));
+        let span = trace::current_span();
+        self.inner.dispatch(client_ids.into_iter().zip(0..).filter_map(|(client_id, ticket)| {
+            client_id.map(|client_id| PendingStatusQuery {
+                partition: self.inner.groups.partition_of(&client_id),
+                client_id,
+                deadline,
+                reply: ReplyTarget::Inbox { inbox: receiver.clone(), ticket },
+                may_forward: false,
+                span: span.clone(),
+            })
+        }));
+        self.inner.stop.run_until_cancelled(tokio::time::timeout_at(deadline, receiver.until_complete())).await;
+        receiver.take_results()
+    }
+
+    async fn query(
+        &self,
+        partition: PartitionId,
+        client_id: ClientId,
+        may_forward: bool,
+    ) -> Result<OnlineStatus, StatusError> {
         let deadline = Instant::now() + self.inner.groups.config().status_deadline;
         let (reply, answer) = oneshot::channel();
         let reply = ReplyTarget::One(reply);
@@ -137,6 +172,7 @@ impl Reader {
             client_id,
             deadline,
             reply,
+            may_forward,
             span: trace::current_span(),
         }]);
         match tokio::time::timeout_at(deadline, answer).await {
@@ -156,6 +192,7 @@ impl Inner {
                 client_id,
                 deadline,
                 reply: ReplyTarget::Inbox { inbox: Arc::clone(&receiver), ticket },
+                may_forward: true,
                 span,
             }));
         }
@@ -183,23 +220,24 @@ impl Inner {
     /// Returns the queue for the node that is believed to lead the partition.
     fn lane_of(self: &Arc<Self>, partition: PartitionId) -> Option<mpsc::Sender<PendingStatusQuery>> {
         let target = self.groups.request_target(GroupId::partition(partition))?;
-        let lane = self.lanes.read().get(&target).cloned();
-        Some(lane.unwrap_or_else(|| self.open_lane(target)))
+        let key = LaneKey { target, is_forwarded: self.groups.readable_replica_of(partition).is_none() };
+        let lane = self.lanes.read().get(&key).cloned();
+        Some(lane.unwrap_or_else(|| self.open_lane(key)))
     }
 
-    fn open_lane(self: &Arc<Self>, target: NodeId) -> mpsc::Sender<PendingStatusQuery> {
+    fn open_lane(self: &Arc<Self>, key: LaneKey) -> mpsc::Sender<PendingStatusQuery> {
         let mut lanes = self.lanes.write();
         lanes
-            .entry(target)
+            .entry(key)
             .or_insert_with(|| {
                 let (sender, queue) = mpsc::channel(QUERIES_WAITING_MAX);
-                self.tasks.spawn(Arc::clone(self).run_lane(target, queue));
+                self.tasks.spawn(Arc::clone(self).run_lane(key, queue));
                 sender
             })
             .clone()
     }
 
-    async fn run_lane(self: Arc<Self>, target: NodeId, mut queue: mpsc::Receiver<PendingStatusQuery>) {
+    async fn run_lane(self: Arc<Self>, key: LaneKey, mut queue: mpsc::Receiver<PendingStatusQuery>) {
         let mut waiting = Vec::with_capacity(256);
         let mut stopped = WhenWoken::new(self.stop.cancelled());
         loop {
@@ -214,14 +252,20 @@ impl Inner {
             {
                 waiting.push(more);
             }
-            let mut here: BTreeMap<PartitionId, Vec<PendingStatusQuery>> = BTreeMap::new();
-            let capacity = waiting.len().min(PARTITION_BATCH_CAPACITY);
-            for query in waiting.drain(..) {
-                here.entry(query.partition).or_insert_with(|| Vec::with_capacity(capacity)).push(query);
+            if key.is_forwarded {
+                self.forward_queries(key.target, waiting.split_off(0)).await;
+            } else {
+                let mut by_partition: BTreeMap<PartitionId, Vec<PendingStatusQuery>> = BTreeMap::new();
+                let capacity = waiting.len().min(PARTITION_BATCH_CAPACITY);
+                for query in waiting.drain(..) {
+                    by_partition.entry(query.partition).or_insert_with(|| Vec::with_capacity(capacity)).push(query);
+                }
+                // The replica may have moved while the queries waited.
+                by_partition
+                    .extract_if(.., |partition, _| self.groups.readable_replica_of(*partition).is_none())
+                    .for_each(|(_, queries)| self.dispatch(queries));
+                self.query_local_replicas(key.target, by_partition).await;
             }
-            let elsewhere = here.extract_if(.., |partition, _| self.groups.readable_replica_of(*partition).is_none());
-            let there: Vec<PendingStatusQuery> = elsewhere.flat_map(|(_, questions)| questions).collect();
-            tokio::join!(self.query_local_replicas(target, here), self.forward_queries(target, there));
             self.pacing.finish_request();
         }
     }
@@ -369,7 +413,10 @@ impl Inner {
 
     /// Forwards queries for partitions without a local replica to a node that has one. That node gets its own read
     /// point.
-    async fn forward_queries(self: &Arc<Self>, target: NodeId, questions: Vec<PendingStatusQuery>) {
+    async fn forward_queries(self: &Arc<Self>, target: NodeId, mut questions: Vec<PendingStatusQuery>) {
+        for query in questions.extract_if(.., |query| !query.may_forward) {
+            query.reply.send(Err(StatusError::NoQuorum));
+        }
         if questions.is_empty() {
             return;
         }

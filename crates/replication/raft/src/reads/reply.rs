@@ -1,8 +1,9 @@
 //! Delivers the result of a status query, either to a single waiter or to a receiver that accepts batches.
 
+use parking_lot::Mutex;
 use rollcall_contracts::{OnlineStatus, StatusError, StatusReceiver};
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 type StatusQueryResult = Result<OnlineStatus, StatusError>;
 
@@ -56,5 +57,82 @@ impl Drop for Outbox {
         for message in self.messages.drain(..) {
             message.inbox.deliver_results(message.results);
         }
+    }
+}
+
+/// Gathers the results of one batch. Each query's ticket is its position.
+pub(crate) struct BatchReceiver {
+    state: Mutex<BatchState>,
+    complete: Notify,
+}
+
+struct BatchState {
+    results: Vec<Option<OnlineStatus>>,
+    in_flight: usize,
+}
+
+impl BatchReceiver {
+    pub(crate) fn new(positions: usize, in_flight: usize) -> Self {
+        BatchReceiver {
+            state: Mutex::new(BatchState { results: vec![None; positions], in_flight }),
+            complete: Notify::new(),
+        }
+    }
+
+    pub(crate) async fn until_complete(&self) {
+        if self.state.lock().in_flight > 0 {
+            self.complete.notified().await;
+        }
+    }
+
+    /// Later results are discarded.
+    pub(crate) fn take_results(&self) -> Vec<Option<OnlineStatus>> {
+        std::mem::take(&mut self.state.lock().results)
+    }
+}
+
+impl StatusReceiver for BatchReceiver {
+    fn deliver_results(&self, answers: Vec<(u64, StatusQueryResult)>) {
+        let mut state = self.state.lock();
+        state.in_flight = state.in_flight.saturating_sub(answers.len());
+        for (ticket, answer) in answers {
+            if let Some(result) = usize::try_from(ticket).ok().and_then(|position| state.results.get_mut(position)) {
+                *result = answer.ok();
+            }
+        }
+        if state.in_flight == 0 {
+            self.complete.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+    use rollcall_types::{LogIndex, PartitionId};
+
+    fn status(online: bool) -> OnlineStatus {
+        OnlineStatus { online, partition: PartitionId(0), index: LogIndex(1), epoch: None, node: None }
+    }
+
+    #[test]
+    fn a_batch_completes_with_its_last_result_and_keeps_the_order_of_its_queries() {
+        let receiver = BatchReceiver::new(4, 3);
+        let mut complete = Box::pin(receiver.until_complete());
+        receiver.deliver_results(vec![(3, Ok(status(true))), (2, Err(StatusError::Busy))]);
+        assert!(complete.as_mut().now_or_never().is_none());
+        receiver.deliver_results(vec![(0, Ok(status(false)))]);
+        assert!(complete.now_or_never().is_some());
+        assert_eq!(receiver.take_results(), [Some(status(false)), None, None, Some(status(true))]);
+    }
+
+    #[test]
+    fn a_batch_that_times_out_keeps_the_results_that_have_arrived() {
+        let receiver = BatchReceiver::new(2, 2);
+        receiver.deliver_results(vec![(1, Ok(status(true)))]);
+        assert_eq!(receiver.take_results(), [None, Some(status(true))]);
+        receiver.deliver_results(vec![(0, Ok(status(true)))]);
+        assert!(receiver.take_results().is_empty());
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     writes::operations,
 };
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use prost::Message;
 use rollcall_contracts::PeerCall;
 use rollcall_proto::{
@@ -136,14 +136,11 @@ impl Replication {
         if request.client_ids.len() > STATUS_IDS_MAX {
             return Err(format!("more than {STATUS_IDS_MAX} ids in one request"));
         }
-        let answers = join_all(request.client_ids.iter().map(|id| async move {
-            let client_id = ClientId::new(id).ok()?;
+        let client_ids = request.client_ids.iter().map(|id| {
             // The query is never forwarded again, which prevents loops.
-            self.groups.readable_replica_of(self.groups.partition_of(&client_id))?;
-            let answer = self.reader.status(client_id).await.ok()?;
-            Some(answer)
-        }))
-        .await;
+            ClientId::new(id).ok().filter(|id| self.groups.readable_replica_of(self.groups.partition_of(id)).is_some())
+        });
+        let answers = self.reader.statuses(client_ids.collect()).await;
         let topology = self.groups.topology();
         let answers = answers
             .into_iter()
