@@ -14,6 +14,7 @@ pub(crate) mod identity;
 pub(crate) mod inbox;
 pub(crate) mod inbox_link;
 pub(crate) mod lifecycle;
+pub(crate) mod pending_reads;
 pub(crate) mod retained_order;
 pub(crate) mod revocations;
 

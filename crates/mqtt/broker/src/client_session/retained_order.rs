@@ -1,7 +1,9 @@
 //! Orders a session's retained messages before its live messages, and limits their share of the queue. The supporting
 //! data structures are in `client_session/held_back.rs`.
 
-use crate::client_session::{ClientSession, Inner, SessionClosed, end_congestion, held_back::HeldBackQueue};
+use crate::client_session::{
+    ClientSession, Inner, SessionClosed, end_congestion, held_back::HeldBackQueue, pending_reads::PendingReads,
+};
 use rollcall_session::{Delivery, OfferResult, QueueLimits, QueueUsage};
 use rollcall_types::{BootTime, Message};
 use std::{sync::atomic::Ordering, task::Waker, time::Duration};
@@ -42,6 +44,11 @@ impl ClientSession {
     /// Returns true if the client published this stored message after the SUBSCRIBE with that number.
     pub(crate) fn is_own_since(&self, subscribe: u64, message: &Message) -> bool {
         self.inner.lock().superseded.as_ref().is_some_and(|superseded| superseded.is_own_since(subscribe, message))
+    }
+
+    /// Returns `None` if no subscription waits for retained messages.
+    pub(crate) fn with_pending_reads<T>(&self, action: impl FnOnce(&mut PendingReads) -> T) -> Option<T> {
+        self.inner.lock().superseded.as_mut().map(|superseded| action(&mut superseded.pending_reads))
     }
 
     pub(crate) fn count_subscribe(&self) {

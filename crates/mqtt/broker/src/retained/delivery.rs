@@ -27,6 +27,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
 };
+use tokio_util::sync::DropGuard;
 
 /// Maximum number of pages that are read concurrently.
 pub(super) const READ_CONCURRENCY: usize = 64;
@@ -82,6 +83,8 @@ pub(crate) struct RetainedRequest {
     /// SUBACK.
     last_progress_at: Instant,
     retry_delay: Duration,
+    /// Delays the client's own retained publishes that match the filter.
+    pending_read: Option<DropGuard>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -139,7 +142,8 @@ impl Retained {
                         scheduler.delayed.spawn(self.clone().back_off(request));
                     }
                     Ok(PageOutcome::Finished(request)) => self.finish_request(&mut scheduler, &request),
-                    Ok(PageOutcome::Paused(request)) => {
+                    Ok(PageOutcome::Paused(mut request)) => {
+                        drop(request.pending_read.take());
                         self.start_next_request(&mut scheduler, &request);
                         scheduler.paused.spawn(self.clone().wait_while_suspended(request));
                     }
@@ -445,6 +449,7 @@ impl RetainedRequest {
     ) -> Self {
         RetainedRequest {
             subscribe: connection.session.latest_subscribe(),
+            pending_read: connection.session.with_pending_reads(|reads| reads.insert(&filter)),
             connection,
             filter,
             qos,

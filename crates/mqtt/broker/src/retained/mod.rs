@@ -229,6 +229,15 @@ impl Retained {
         }
     }
 
+    /// Returns a future to await if the client's publish could replace a retained message that one of its new
+    /// subscriptions has not read yet. Check again afterwards.
+    pub fn wait_for_read(&self, from: &Connection, message: &Message) -> Option<impl Future<Output = ()> + use<>> {
+        let modifiers = Modifiers::of(&from.account, &from.client_id, from.source);
+        let rewritten = modifiers.and_then(|modifiers| modifiers.rewrite_message(message));
+        let message = Some(rewritten.as_ref().unwrap_or(message)).filter(|message| message.retain)?;
+        from.session.with_pending_reads(|reads| reads.wait_for(&message.topic))?
+    }
+
     /// Holds back newly published messages for the session until [`Retained::release_live_messages`], so that a new
     /// subscription receives its retained messages first. A short timeout releases them in any case.
     pub fn hold_live_messages(&self, connection: &Arc<Connection>) {

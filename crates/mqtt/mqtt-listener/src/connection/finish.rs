@@ -34,18 +34,17 @@ impl Engine {
     /// sent DISCONNECT. Outcomes of QoS 2 publishes that arrive later are stored for the client's next connection.
     pub(crate) async fn finish(mut self, ending: DisconnectPlan) {
         let was_open = !self.outbound.io.is_closed();
-        let is_waiting = matches!(self.pending_step.as_deref(), Some(PendingStep::PreviousWill { .. }))
+        let is_waiting = self.pending_step.as_deref().is_some_and(PendingStep::is_delayed_publish)
             || self.throttled.as_ref().is_some_and(|throttled| throttled.receipt().is_some());
         let has_stalled = self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_discarding());
         let unprocessed = self.read_ahead.take().map_or(0, |ahead| ahead.unprocessed_publishes());
         self.broker.publisher.count_unprocessed(unprocessed + u64::from(is_waiting));
-        // Fail the publish that waits for a retry or a will, because others may be queued behind it. It reached no
+        // Fail the publish that is delayed or throttled, because others may be queued behind it. It reached no
         // subscriber, so a retransmission counts as a new message.
-        let waiting =
-            match self.pending_step.take_if(|step| matches!(**step, PendingStep::PreviousWill { .. })).as_deref() {
-                Some(PendingStep::PreviousWill { receipt, .. }) => *receipt,
-                _ => self.throttled.take().and_then(|slowed| slowed.receipt()),
-            };
+        let waiting = match self.pending_step.take_if(|step| step.is_delayed_publish()).as_deref() {
+            Some(PendingStep::PreviousWill { receipt, .. } | PendingStep::RetainedRead { receipt, .. }) => *receipt,
+            _ => self.throttled.take().and_then(|slowed| slowed.receipt()),
+        };
         if let Some(receipt) = waiting
             && let Some(connection) = self.outbound.connection()
         {

@@ -17,6 +17,8 @@ pub(crate) enum PendingStep {
     Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: PreDispatchFuture },
     /// A publish that must follow the will of the client's previous connection.
     PreviousWill { message: Arc<Message>, receipt: Option<Receipt>, published: Pin<Box<dyn Future<Output = bool>>> },
+    /// A retained publish that must follow the read of the stored messages for the client's new subscription.
+    RetainedRead { message: Arc<Message>, receipt: Option<Receipt>, read: Pin<Box<dyn Future<Output = ()>>> },
     /// A SUBSCRIBE that is being announced to the other nodes.
     Subscribe {
         packet_id: NonZeroU16,
@@ -44,16 +46,23 @@ pub(crate) enum StepResult {
     Dispatched(PublishProgress),
     SubscribeResults(Vec<SubscribeResult>),
     Committed(bool),
+    /// Ends a [`PendingStep::RetainedRead`] early.
+    ClientLeft,
 }
 
 impl PendingStep {
+    /// Returns true for a publish that has not reached the broker yet.
+    pub(crate) fn is_delayed_publish(&self) -> bool {
+        matches!(self, PendingStep::PreviousWill { .. } | PendingStep::RetainedRead { .. })
+    }
+
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StepResult> {
         match self {
             PendingStep::Publish { steps, .. } => Pin::new(steps).poll(cx).map(StepResult::Dispatched),
             PendingStep::PreviousWill { published, .. } => published.as_mut().poll(cx).map(StepResult::Committed),
             PendingStep::Subscribe { answers, .. } => Pin::new(answers).poll(cx).map(StepResult::SubscribeResults),
-            PendingStep::PathChange { prepared, .. } => {
-                prepared.as_mut().poll(cx).map(|()| StepResult::Committed(true))
+            PendingStep::PathChange { prepared: ready, .. } | PendingStep::RetainedRead { read: ready, .. } => {
+                ready.as_mut().poll(cx).map(|()| StepResult::Committed(true))
             }
             PendingStep::Unsubscribe { committed, .. } => committed.as_mut().poll(cx).map(StepResult::Committed),
         }

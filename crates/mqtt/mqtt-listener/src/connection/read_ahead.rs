@@ -6,6 +6,7 @@
 use crate::{
     connection::{
         Engine,
+        pending_step::{PendingStep, StepResult},
         polling::{Received, Wakeup, is_closed_and_empty, poll_decode, poll_peer_closed},
     },
     transport::peer_watch::PeerWatch,
@@ -85,6 +86,10 @@ impl ReadAhead {
         self.backlog.unprocessed_publishes
     }
 
+    pub(super) fn record_progress(&mut self, now: BootTime) {
+        self.deadlines.progress_at = now;
+    }
+
     pub(crate) fn is_discarding(&self) -> bool {
         self.deadlines.discarding_since.is_some()
     }
@@ -96,6 +101,12 @@ impl Engine {
         let (now, io) = (self.now(), &self.outbound.io);
         let was_congested = io.is_wr_backpressure();
         let is_closed = poll_peer_closed(io, cx).is_ready();
+        // The last publishes of a client that has left must not be discarded, so they stop waiting for a read.
+        let awaits_read = matches!(self.pending_step.as_deref(), Some(PendingStep::RetainedRead { .. }));
+        if awaits_read && (is_closed || self.read_ahead.as_ref().is_some_and(|ahead| ahead.deadlines.left_at.is_some()))
+        {
+            return Poll::Ready(Wakeup::PendingStep(StepResult::ClientLeft));
+        }
         if is_closed_and_empty(io) && self.read_ahead.as_ref().is_none_or(|ahead| ahead.backlog.is_empty()) {
             return Poll::Ready(Wakeup::Event(Event::ConnectionLost));
         }
@@ -108,7 +119,8 @@ impl Engine {
         }
         let start = self.behind_since.get_or_insert(now).plus_ms(START_DELAY_MS);
         let start = self.session.next_deadline().map_or(start, |deadline| deadline.min(start));
-        if now < start && !is_closed {
+        // A read of retained messages may need the client's acknowledgements.
+        if now < start && !is_closed && !awaits_read {
             self.timer.arm_by(start, now);
             return self.timer.poll_expired(cx).map(|()| Wakeup::PollAgain);
         }
@@ -151,7 +163,12 @@ impl Engine {
             held.record_waiting_disconnect();
         }
         if is_closed || backlog.has_disconnect() {
-            deadlines.left_at.get_or_insert(now);
+            if deadlines.left_at.is_none() {
+                deadlines.left_at = Some(now);
+                if matches!(self.pending_step.as_deref(), Some(PendingStep::RetainedRead { .. })) {
+                    return Poll::Ready(Wakeup::PollAgain);
+                }
+            }
             deadlines.is_orderly = self.throttled.is_none() && (backlog.has_disconnect() || blocked.is_some());
         }
         let is_discarding = deadlines.discarding_since.is_some();

@@ -58,6 +58,18 @@ impl Engine {
                 Some(Box::new(PendingStep::PreviousWill { message: message.clone(), receipt, published }));
             return None;
         }
+        if message.retain
+            && let Some(read) = self.broker.retained.wait_for_read(self.outbound.connection()?, message)
+        {
+            let step = PendingStep::RetainedRead { message: message.clone(), receipt, read: Box::pin(read) };
+            self.pending_step = Some(Box::new(step));
+            return None;
+        }
+        self.publish_now(message, receipt)
+    }
+
+    #[inline]
+    fn publish_now(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
         self.queue_full_retries = 0;
         let published = self.broker.publisher.publish(self.outbound.connection()?, message, receipt);
         self.handle_publish_result(message, receipt, published)
@@ -127,7 +139,7 @@ impl Engine {
     pub(super) fn has_waiting_publish(&self) -> bool {
         let step = self.pending_step.as_deref();
         !self.pending_outcomes.is_empty()
-            || matches!(step, Some(PendingStep::Publish { .. } | PendingStep::PreviousWill { .. }))
+            || step.is_some_and(|step| matches!(step, PendingStep::Publish { .. }) || step.is_delayed_publish())
             || self.throttled.as_ref().is_some_and(|throttled| throttled.receipt().is_some())
             || self.read_ahead.as_ref().is_some_and(|ahead| ahead.unprocessed_publishes() > 0)
     }
@@ -231,6 +243,15 @@ impl Engine {
             (PendingStep::Unsubscribe { packet_id, answers, .. }, StepResult::Committed(true)) => {
                 Some(Event::Unsubscribed { packet_id, results: answers })
             }
+            (PendingStep::RetainedRead { message, receipt, .. }, result) => {
+                if let Some(ahead) = &mut self.read_ahead {
+                    ahead.record_progress(self.broker.lease.now());
+                }
+                match result {
+                    StepResult::ClientLeft => self.publish_now(&message, receipt),
+                    _ => self.publish(&message, receipt),
+                }
+            }
             (PendingStep::PreviousWill { message, receipt, .. }, StepResult::Committed(true)) => {
                 self.publish(&message, receipt)
             }
@@ -242,7 +263,7 @@ impl Engine {
             (PendingStep::PathChange { packet_id, filters, user, .. }, _) => self.unsubscribe(packet_id, filters, user),
             (_, StepResult::Committed(_)) => Some(Event::Close(CloseReason::NodeLost)),
             // This case cannot occur, because the type of a result always matches the pending operation.
-            (_, StepResult::SubscribeResults(_) | StepResult::Dispatched(_)) => None,
+            (_, StepResult::SubscribeResults(_) | StepResult::Dispatched(_) | StepResult::ClientLeft) => None,
         }
     }
 }

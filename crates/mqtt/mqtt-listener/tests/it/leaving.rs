@@ -173,3 +173,25 @@ async fn an_immediate_reconnect_overtakes_neither_a_burst_nor_its_disconnect() {
         assert_eq!(reasons, vec![DisconnectReason::Normal; round], "any other end fires the will");
     }
 }
+
+#[tokio::test]
+async fn a_retained_publish_waits_for_a_pending_read_only_until_its_client_leaves() {
+    for sends_disconnect in [false, true] {
+        // No task serves the reads, so they stay pending.
+        let retained = Arc::new(FakeRetained::default());
+        let extensions = Extensions { retained: Some(retained.clone()), ..Extensions::default() };
+        let world = World::extended(Limits::default(), extensions).await;
+        let mut raw = world.connect(&v311("a", 60)).await;
+        raw.send(&subscribe_v3("#")).await;
+        raw.packet().await;
+        raw.send(&[publish(0x33, 5, b"", b"1"), publish(0x33, 6, b"", b"2")].concat()).await;
+        sees_nothing(&raw).await;
+        assert!(retained.kept.lock().unwrap().is_empty());
+        match sends_disconnect {
+            true => raw.send(DISCONNECT).await,
+            false => raw.0.shutdown().await.unwrap(),
+        }
+        let stored = until("both messages", || retained.kept.lock().unwrap().len() == 2);
+        timeout(Duration::from_secs(5), stored).await.expect("they must not wait for the read's timeout");
+    }
+}

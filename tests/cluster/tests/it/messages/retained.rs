@@ -67,3 +67,15 @@ fn an_acknowledged_retained_message_survives_kill_9_of_any_node() {
     }
     assert_eq!(retained(&cluster, 1, "after-clearing", 0), BTreeMap::new());
 }
+
+#[test]
+fn a_client_that_clears_a_retained_command_after_its_suback_still_receives_it() {
+    let cluster = Cluster::beside_others();
+    for (number, (topic, command)) in retain(&cluster, 0, "command").into_iter().enumerate() {
+        let mut device = cluster.connect(number % 3, &format!("device-{number}"));
+        device.subscribe(&topic.replace("state", "#")).unwrap();
+        device.begin_publish(&topic, b"", true).unwrap();
+        let Arrival::Packet(packet) = device.next(WITHIN) else { panic!("no packet arrived for {topic}") };
+        assert_eq!(packet.publish(Version::V5), Some((topic, command)));
+    }
+}
