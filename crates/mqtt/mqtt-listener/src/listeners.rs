@@ -26,8 +26,8 @@ const COMMAND_QUEUE_CAPACITY: usize = 4;
 /// Maximum accepted sockets per worker that wait for their first turn. A busy worker therefore serves its connected
 /// clients between small batches of handshakes, and the other new sockets wait in the kernel.
 const DISPATCHED_PER_WORKER_MAX: usize = 64;
-/// A TLS handshake counts as this many sockets, because an RSA signature takes milliseconds.
-const TLS_DISPATCH_WEIGHT: u32 = 16;
+/// A QUIC handshake counts as this many sockets, because an RSA signature takes milliseconds.
+const QUIC_DISPATCH_WEIGHT: u32 = 16;
 
 /// The bound addresses, with their actual ports. They do not change when the listeners are closed and reopened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -274,26 +274,13 @@ impl Acceptor {
         (Accepted::Quic(Box::new(incoming)), SocketAddr::new(peer.ip().to_canonical(), peer.port()))
     }
 
-    fn is_behind(&self, transport: Transport) -> bool {
-        // The two TLS listeners share the files that handshakes leave unused.
-        let spare_files = self.broker.overload.handshakes_max().saturating_sub(self.broker.sockets.pending()) / 2;
-        let mut listeners = TRANSPORTS.into_iter().zip(&self.listeners);
-        listeners.any(|(its, listener)| {
-            its == transport && listener.as_ref().is_some_and(|open| open.is_behind(spare_files))
-        })
-    }
-
     /// Accepts the next socket that the node can afford to serve. This method is cancel-safe.
     async fn accept_or_shed(&self) -> (Accepted, SocketAddr) {
         loop {
             let (connection, address) = self.accept().await;
             let cause = match &connection {
-                _ if self.broker.overload.sheds_socket() => ConnectFailureCause::Overloaded,
-                // Otherwise all of the CPU would go to handshakes with clients that have given up.
-                Accepted::Tcp(_, transport) if transport.is_secure() && self.is_behind(*transport) => {
-                    self.broker.overload.record_shed_socket();
-                    ConnectFailureCause::Overloaded
-                }
+                // A TLS socket waits in its worker's queue instead.
+                _ if !connection.is_tls() && self.broker.overload.sheds_socket() => ConnectFailureCause::Overloaded,
                 Accepted::Tcp(tcp, _) if set_socket_options(tcp).is_err() => ConnectFailureCause::PeerGone,
                 _ => return (connection, address),
             };
@@ -305,9 +292,9 @@ impl Acceptor {
 
     /// Accepts and counts a socket once a worker can take it. This method is cancel-safe.
     async fn next_socket(&self) -> Option<AcceptedSocket> {
-        let mut permits = self.dispatch_permits.clone().acquire_many_owned(TLS_DISPATCH_WEIGHT).await.ok()?;
+        let mut permits = self.dispatch_permits.clone().acquire_many_owned(QUIC_DISPATCH_WEIGHT).await.ok()?;
         let (connection, peer) = self.accept_or_shed().await;
-        let dispatch_permit = if connection.is_secure() { permits } else { permits.split(1)? };
+        let dispatch_permit = if connection.is_quic() { permits } else { permits.split(1)? };
         // Subscribe to the close signal before adding the socket to the count of open sockets. Every counted socket
         // then receives the signal, even if no worker has picked it up yet.
         let closing = self.broker.sockets.closing_signal();

@@ -7,7 +7,8 @@ use crate::{
     metrics::{ConnectFailureCause, CountedConnection},
     refused::{self, ConnectFailure},
     transport::{
-        gate::Gate,
+        gate::{Gate, TlsHello},
+        handshake_queue::{HandshakeQueue, PERMIT_DURATION},
         layers::{self, MqttStream},
         quic,
     },
@@ -24,13 +25,6 @@ use std::{
 };
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Extra time for a TLS handshake that is selected for eviction. The node has already paid for its signature, and a
-/// device on a cellular link needs more than the usual grace period.
-const TLS_EVICTION_DELAY: Duration = Duration::from_secs(2);
-/// How long a TLS handshake keeps its dispatch permit. The timer fires only after the worker has polled its sockets,
-/// and thus answered a hello that was already waiting.
-const TLS_DISPATCH_DELAY: Duration = Duration::from_millis(1);
-
 /// A new connection, before any handshake.
 pub(crate) enum Accepted {
     Tcp(TcpStream, Transport),
@@ -38,8 +32,13 @@ pub(crate) enum Accepted {
 }
 
 impl Accepted {
-    pub(crate) fn is_secure(&self) -> bool {
-        !matches!(self, Accepted::Tcp(_, transport) if !transport.is_secure())
+    /// Returns true for TLS over TCP.
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self, Accepted::Tcp(_, transport) if transport.is_secure())
+    }
+
+    pub(crate) fn is_quic(&self) -> bool {
+        matches!(self, Accepted::Quic(_))
     }
 }
 
@@ -54,37 +53,34 @@ pub(crate) struct AcceptedSocket {
 }
 
 /// Serves one socket until its connection ends.
-pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
+pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, handshakes: Rc<HandshakeQueue>) {
     let gate = Rc::new(Gate::default());
     let AcceptedSocket { connection, peer, accepted_at, mut socket, mut closing, dispatch_permit } = accepted;
     let _counted = CountedConnection::new(match &connection {
         Accepted::Tcp(_, transport) => transport.listener_name(),
         Accepted::Quic(_) => "quic",
     });
-    let dispatch_permit = connection.is_secure().then_some(dispatch_permit);
+    let is_quic = connection.is_quic();
+    let dispatch_permit = is_quic.then_some(dispatch_permit);
     let limit = match shared.limits.connect_timeout_ms {
         0 => Duration::MAX,
         limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease.now().since(accepted_at))),
     };
     let has_filters = matches!(connection, Accepted::Tcp(_, transport) if transport != Transport::Tcp);
-    let is_tls = matches!(connection, Accepted::Tcp(_, transport) if transport.is_secure());
-    let is_quic = !matches!(connection, Accepted::Tcp(..));
     // Unlike an addition, this cannot overflow.
     let deadline = tokio::time::sleep(limit).deadline();
     let layers: Pin<Box<dyn Future<Output = _>>> = match connection {
-        Accepted::Tcp(tcp, transport) => Box::pin(layers::open(tcp, peer, transport, deadline, &shared, gate.clone())),
+        Accepted::Tcp(tcp, transport) => {
+            Box::pin(layers::open(tcp, peer, transport, deadline, &shared, &handshakes, gate.clone()))
+        }
         Accepted::Quic(incoming) => Box::pin(quic::open(*incoming, peer, &shared, gate.clone())),
     };
     let not = |cause| ConnectFailure { cause, detail: String::new(), address: peer };
     let evicted = async {
         if let Some(_permit) = dispatch_permit {
-            tokio::time::sleep(TLS_DISPATCH_DELAY).await;
+            tokio::time::sleep(PERMIT_DURATION).await;
         }
         wait_for_eviction(&mut socket, &gate, &shared.broker).await;
-        if is_tls && gate.reads() > 0 {
-            socket.end_client_wait();
-            tokio::time::sleep(TLS_EVICTION_DELAY).await;
-        }
     };
     let result = tokio::select! {
         biased;
@@ -95,6 +91,13 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
     socket.end_client_wait();
     let MqttStream { io, closed, peer } = match result {
         Ok(accepted_at) => accepted_at,
+        Err(ConnectFailure { cause, address, .. })
+            if gate.hello.get() == TlsHello::Queued && cause != ConnectFailureCause::Closing =>
+        {
+            shared.broker.overload.record_shed_socket();
+            let failure = ConnectFailure { address, ..not(ConnectFailureCause::Overloaded) };
+            return refused::record(&shared.broker, failure, None, None);
+        }
         Err(ended) => return refused::record(&shared.broker, ended, None, None),
     };
     let wire = WireCodec::new(shared.limits.packet_bytes_max, shared.name_policy, shared.reason_strings)

@@ -3,9 +3,11 @@
 use crate::{
     config::ListenerContext,
     serve::{AcceptedSocket, serve},
+    transport::handshake_queue::HandshakeQueue,
 };
 use ntex::{Service, ServiceCtx, ServiceFactory};
 use ntex_server::{Server, ServerConfiguration, WorkerPool};
+use std::rc::Rc;
 use tokio::sync::watch;
 
 /// How long workers may keep serving connections when the pool stops. The broker normally closes them first.
@@ -57,7 +59,7 @@ impl ServerConfiguration for PoolConfig {
     type Factory = ConnectionService;
 
     async fn create(&self) -> Result<ConnectionService, ()> {
-        Ok(ConnectionService { shared: self.shared.clone() })
+        Ok(ConnectionService { shared: self.shared.clone(), handshakes: Rc::default() })
     }
 
     fn paused(&self) {
@@ -73,6 +75,7 @@ impl ServerConfiguration for PoolConfig {
 #[derive(Clone)]
 struct ConnectionService {
     shared: ListenerContext,
+    handshakes: Rc<HandshakeQueue>,
 }
 
 impl ServiceFactory<AcceptedSocket> for ConnectionService {
@@ -91,7 +94,7 @@ impl Service<AcceptedSocket> for ConnectionService {
     type Error = ();
 
     async fn call(&self, accepted: AcceptedSocket, _: ServiceCtx<'_, Self>) -> Result<(), ()> {
-        serve(accepted, self.shared.clone()).await;
+        serve(accepted, self.shared.clone(), self.handshakes.clone()).await;
         Ok(())
     }
 }

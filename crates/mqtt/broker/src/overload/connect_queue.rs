@@ -71,6 +71,10 @@ impl ConnectQueue {
         }
     }
 
+    pub(super) fn delay(&self) -> Duration {
+        self.waiting.lock().delay(Instant::now())
+    }
+
     pub(super) fn is_congested(&self) -> bool {
         self.waiting.lock().is_congested(Instant::now())
     }

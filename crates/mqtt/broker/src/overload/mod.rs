@@ -110,6 +110,12 @@ impl OverloadControl {
         sheds
     }
 
+    /// Returns how long the oldest queued CONNECT has waited for its turn.
+    #[must_use]
+    pub fn connect_delay(&self) -> Duration {
+        self.queue.delay()
+    }
+
     /// Raises the alarm for a socket that a listener closed because its handshakes are behind.
     pub fn record_shed_socket(&self) {
         self.record_busy();

@@ -47,12 +47,17 @@ impl Waiters {
         self.starts.push_back(now);
     }
 
+    /// Returns how long the oldest CONNECT has waited.
+    pub(super) fn delay(&self, now: Instant) -> Duration {
+        self.arrivals.values().next().map_or(Duration::ZERO, |since| now.duration_since(*since))
+    }
+
     /// A burst may queue without limit at first, because the throughput is not known yet.
     pub(super) fn is_congested(&mut self, now: Instant) -> bool {
         self.expire_starts(now);
         let is_old = |since: Instant| now.duration_since(since) >= CONGESTION_DELAY;
         let is_long = self.arrivals.len() >= self.starts.len().max(LENGTH_MIN);
-        self.arrivals.values().next().copied().is_some_and(is_old) || (is_long && self.last_empty.is_some_and(is_old))
+        self.delay(now) >= CONGESTION_DELAY || (is_long && self.last_empty.is_some_and(is_old))
     }
 
     fn expire_starts(&mut self, now: Instant) {

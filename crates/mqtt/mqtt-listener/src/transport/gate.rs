@@ -31,6 +31,16 @@ thread_local! {
     pub(super) static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
+/// The progress of a TCP client's TLS hello.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum TlsHello {
+    #[default]
+    NotReceived,
+    /// It waits for this node, so a failure counts as overload.
+    Queued,
+    Admitted,
+}
+
 /// State shared between the connection's task and the socket's I/O task, including the lease check for writes.
 #[derive(Default)]
 pub(crate) struct Gate {
@@ -46,6 +56,7 @@ pub(crate) struct Gate {
     last_read: Cell<Option<Instant>>,
     /// Notified when the connection's task has processed all of the client's packets.
     close_allowed: Notify,
+    pub(crate) hello: Cell<TlsHello>,
     /// Set only for TCP.
     socket: OnceCell<Weak<dyn AsRef<TcpStream>>>,
     /// Set only for QUIC.

@@ -6,7 +6,8 @@ use crate::{
     metrics::ConnectFailureCause,
     refused::ConnectFailure,
     transport::{
-        gate::{Gate, SocketClosed},
+        gate::{Gate, SocketClosed, TlsHello},
+        handshake_queue::{CONGESTION_DELAY, HandshakeQueue, PERMIT_DURATION, Permit},
         proxy_header::{self, HeaderError, ProxyHeader},
         socket::GatedTcp,
         tls::{self, HandshakeError, TlsFilter},
@@ -19,12 +20,17 @@ use rollcall_cluster::client_address;
 use rollcall_tls::{certificate_from_proxy, explain_handshake_error};
 use std::{net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 use tokio::{
+    io::Interest,
     net::TcpStream,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 /// How long a TLS alert or an HTTP error response may take to flush.
 const REJECTION_FLUSH_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A TLS handshake waits for the delay of the CONNECT queue divided by this. Signatures then slow down to the rate at
+/// which CONNECTs complete, but never stop for the clients of other listeners.
+const BACKPRESSURE_DIVISOR: u32 = 8;
+const TLS_TIMEOUT_DETAIL: &str = "the TLS handshake timed out";
 
 /// A socket that is ready for MQTT.
 pub(crate) struct MqttStream {
@@ -41,6 +47,7 @@ pub(crate) async fn open(
     transport: Transport,
     deadline: Instant,
     shared: &ListenerContext,
+    handshakes: &HandshakeQueue,
     gate: Rc<Gate>,
 ) -> Result<MqttStream, ConnectFailure> {
     let not = |cause, address| ConnectFailure { cause, detail: String::new(), address };
@@ -58,6 +65,15 @@ pub(crate) async fn open(
             peer.certificate = header.certificate_name.map(|name| Arc::new(certificate_from_proxy(&name)));
         }
     }
+    let mut permit = None;
+    if transport.is_secure() {
+        let timed_out = |_| ConnectFailure {
+            detail: TLS_TIMEOUT_DETAIL.to_owned(),
+            ..not(ConnectFailureCause::ConnectTimeout, peer.address)
+        };
+        let queued = timeout_at(deadline, queue_hello(&tcp, shared, handshakes, &gate)).await.map_err(timed_out)?;
+        permit = Some(queued.ok_or(not(ConnectFailureCause::PeerGone, peer.address))?);
+    }
     let (stream, mut closed) = GatedTcp::new(tcp, gate.clone());
     let io = Io::new(stream, shared.io.clone());
     if !transport.is_secure() {
@@ -70,7 +86,7 @@ pub(crate) async fn open(
             ..not(ConnectFailureCause::Tls, peer.address)
         }
     })?;
-    let admitted = handshake_with_timeout(&io, deadline).await.and_then(|()| {
+    let admitted = with_permit(permit, handshake_with_timeout(&io, deadline)).await.and_then(|()| {
         let session = io.filter().session();
         let admitted = certificates.admit(session.server_name(), session.peer_certificates());
         admitted.map_err(|refused| (ConnectFailureCause::Tls, refused.to_string()))
@@ -116,6 +132,38 @@ async fn read_proxy_header(
     Err(ConnectFailure { cause, detail: detail.to_owned(), address })
 }
 
+/// Waits for the client's hello, and then until the node can afford its signature. Returns `None` if the client has left.
+async fn queue_hello<'a>(
+    tcp: &TcpStream,
+    shared: &ListenerContext,
+    handshakes: &'a HandshakeQueue,
+    gate: &Gate,
+) -> Option<Permit<'a>> {
+    tcp.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
+    gate.hello.set(TlsHello::Queued);
+    let (since, permit) = (Instant::now(), handshakes.acquire().await);
+    let backpressure = shared.broker.overload.connect_delay() / BACKPRESSURE_DIVISOR;
+    if backpressure > PERMIT_DURATION {
+        sleep(backpressure).await;
+    }
+    if since.elapsed() >= CONGESTION_DELAY {
+        tcp.ready(Interest::READABLE).await.ok().filter(|ready| !ready.is_read_closed())?;
+    }
+    gate.hello.set(TlsHello::Admitted);
+    Some(permit)
+}
+
+/// Keeps the permit only for the start of the handshake, because the rest waits for the client.
+async fn with_permit<T>(permit: Option<Permit<'_>>, handshake: impl Future<Output = T>) -> T {
+    let mut handshake = std::pin::pin!(handshake);
+    let early = tokio::time::timeout(PERMIT_DURATION, &mut handshake).await;
+    drop(permit);
+    match early {
+        Ok(result) => result,
+        Err(_) => handshake.await,
+    }
+}
+
 async fn handshake_with_timeout<F: Filter>(
     io: &Io<Layer<TlsFilter, F>>,
     deadline: Instant,
@@ -127,7 +175,7 @@ async fn handshake_with_timeout<F: Filter>(
         Ok(Err(HandshakeError::Failed(error))) => {
             Err((ConnectFailureCause::Tls, format!("the TLS handshake failed: {}", explain_handshake_error(&error))))
         }
-        Err(_) => Err((ConnectFailureCause::ConnectTimeout, "the TLS handshake timed out".to_owned())),
+        Err(_) => Err((ConnectFailureCause::ConnectTimeout, TLS_TIMEOUT_DETAIL.to_owned())),
     }
 }
 

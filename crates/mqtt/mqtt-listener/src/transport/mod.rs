@@ -2,6 +2,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod gate;
+pub(crate) mod handshake_queue;
 pub(crate) mod layers;
 pub(crate) mod peer_watch;
 pub(crate) mod proxy_header;
