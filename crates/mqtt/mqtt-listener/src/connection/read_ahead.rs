@@ -101,14 +101,8 @@ impl Engine {
         let (now, io) = (self.now(), &self.outbound.io);
         let was_congested = io.is_wr_backpressure();
         let is_closed = poll_peer_closed(io, cx).is_ready();
-        // The last publishes of a client that has left must not be discarded, so they stop waiting for a read.
-        let awaits_read = matches!(self.pending_step.as_deref(), Some(PendingStep::RetainedRead { .. }));
-        if awaits_read && (is_closed || self.read_ahead.as_ref().is_some_and(|ahead| ahead.deadlines.left_at.is_some()))
-        {
-            return Poll::Ready(Wakeup::PendingStep(StepResult::ClientLeft));
-        }
         if is_closed_and_empty(io) && self.read_ahead.as_ref().is_none_or(|ahead| ahead.backlog.is_empty()) {
-            return Poll::Ready(Wakeup::Event(Event::ConnectionLost));
+            return Poll::Ready(self.wakeup_for_close());
         }
         // Polling the socket may have ended the write backpressure. No further wakeup follows.
         if was_congested && !io.is_wr_backpressure() {
@@ -120,7 +114,7 @@ impl Engine {
         let start = self.behind_since.get_or_insert(now).plus_ms(START_DELAY_MS);
         let start = self.session.next_deadline().map_or(start, |deadline| deadline.min(start));
         // A read of retained messages may need the client's acknowledgements.
-        if now < start && !is_closed && !awaits_read {
+        if now < start && !is_closed && !self.awaits_retained_read() {
             self.timer.arm_by(start, now);
             return self.timer.poll_expired(cx).map(|()| Wakeup::PollAgain);
         }
@@ -129,10 +123,23 @@ impl Engine {
         self.poll_read_ahead(now, cx)
     }
 
+    fn awaits_retained_read(&self) -> bool {
+        matches!(self.pending_step.as_deref(), Some(PendingStep::RetainedRead { .. }))
+    }
+
+    /// A publish that waits for a read is still dispatched before the connection ends.
+    fn wakeup_for_close(&self) -> Wakeup {
+        match self.awaits_retained_read() {
+            true => Wakeup::PendingStep(StepResult::ClientLeft),
+            false => Wakeup::Event(Event::ConnectionLost),
+        }
+    }
+
     fn poll_read_ahead(&mut self, now: BootTime, cx: &mut Context<'_>) -> Poll<Wakeup> {
         if let Some(arrival) = self.buffered_bytes_read_time() {
             self.session.record_activity(arrival);
         }
+        let awaits_read = self.awaits_retained_read();
         let (io, may_respond) = (&self.outbound.io, !self.has_too_many_unsent_responses());
         let Some(ReadAhead { backlog, blocked, deadlines }) = self.read_ahead.as_deref_mut() else {
             return Poll::Pending;
@@ -144,9 +151,7 @@ impl Engine {
             }
             Poll::Ready(Received::Invalid(fault)) => return Poll::Ready(Wakeup::Event(Event::Undecodable(fault))),
             Poll::Ready(Received::Flushed) => return Poll::Ready(Wakeup::PollAgain),
-            Poll::Ready(Received::Closed) if backlog.is_empty() => {
-                return Poll::Ready(Wakeup::Event(Event::ConnectionLost));
-            }
+            Poll::Ready(Received::Closed) if backlog.is_empty() => return Poll::Ready(self.wakeup_for_close()),
             Poll::Ready(Received::Closed) => true,
             Poll::Ready(Received::Item(Scanned::Blocked)) => {
                 deadlines.blocked_at = now;
@@ -163,13 +168,11 @@ impl Engine {
             held.record_waiting_disconnect();
         }
         if is_closed || backlog.has_disconnect() {
-            if deadlines.left_at.is_none() {
-                deadlines.left_at = Some(now);
-                if matches!(self.pending_step.as_deref(), Some(PendingStep::RetainedRead { .. })) {
-                    return Poll::Ready(Wakeup::PollAgain);
-                }
-            }
+            deadlines.left_at.get_or_insert(now);
             deadlines.is_orderly = self.throttled.is_none() && (backlog.has_disconnect() || blocked.is_some());
+            if awaits_read {
+                return Poll::Ready(Wakeup::PendingStep(StepResult::ClientLeft));
+            }
         }
         let is_discarding = deadlines.discarding_since.is_some();
         let action = match deadlines.action(blocked.is_some(), now) {
