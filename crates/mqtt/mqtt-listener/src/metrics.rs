@@ -39,7 +39,7 @@ pub(crate) enum ConnectFailureCause {
     Tls,
     /// The broker rejected the connection.
     Refused,
-    /// The node has no CPU to spare for a handshake.
+    /// The node has no capacity for a handshake.
     Overloaded,
     /// The node is closing its client sockets.
     Closing,
@@ -79,7 +79,7 @@ impl ConnectFailureCause {
             }
             ConnectFailureCause::Tls => "the TLS handshake failed",
             ConnectFailureCause::Refused => "the connection was refused",
-            ConnectFailureCause::Overloaded => "closed before any handshake because the node is short of CPU",
+            ConnectFailureCause::Overloaded => "closed before any handshake because the node is overloaded",
             ConnectFailureCause::Closing => "the node is closing its connections",
         }
     }

@@ -132,7 +132,7 @@ impl Sockets {
     }
 
     /// Waits until the number of sockets before CONNACK is within the given limit. Evicts sockets that wait for their
-    /// client, but not those that wait for this node.
+    /// client or a TLS handshake, but not those whose CONNECT is in progress.
     pub async fn limit_pending(&self, max: usize) {
         loop {
             let fewer = self.changed.notified();

@@ -99,7 +99,7 @@ impl OverloadControl {
         self.files.handshakes_max().min(self.memory_shortage().map_or(usize::MAX, |_| LOW_MEMORY_HANDSHAKES_MAX))
     }
 
-    /// Returns true if a new socket must be closed before any handshake. Its CONNECT would be rejected anyway, and a
+    /// Returns true if a new plain or QUIC connection must be closed at once. Its CONNECT would be rejected, and a
     /// fleet's retries would take the CPU that Raft and the leases need.
     #[must_use]
     pub fn sheds_socket(&self) -> bool {

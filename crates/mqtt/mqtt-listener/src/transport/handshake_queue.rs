@@ -16,7 +16,7 @@ const HANDSHAKES_STARTING_MAX: usize = 4;
 pub(crate) const PERMIT_DURATION: Duration = Duration::from_millis(1);
 /// While a socket has waited this long, the newest goes first. Otherwise a lasting overload would spend every signature
 /// on a client that is about to time out.
-pub(super) const CONGESTION_DELAY: Duration = Duration::from_secs(3);
+const CONGESTION_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct HandshakeQueue {

@@ -7,7 +7,7 @@ use crate::{
     refused::ConnectFailure,
     transport::{
         gate::{Gate, SocketClosed, TlsHello},
-        handshake_queue::{CONGESTION_DELAY, HandshakeQueue, PERMIT_DURATION, Permit},
+        handshake_queue::{HandshakeQueue, PERMIT_DURATION, Permit},
         proxy_header::{self, HeaderError, ProxyHeader},
         socket::GatedTcp,
         tls::{self, HandshakeError, TlsFilter},
@@ -30,6 +30,8 @@ const REJECTION_FLUSH_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A TLS handshake waits for the delay of the CONNECT queue divided by this. Signatures then slow down to the rate at
 /// which CONNECTs complete, but never stop for the clients of other listeners.
 const BACKPRESSURE_DIVISOR: u32 = 8;
+/// A client that has closed after waiting this long has given up. An earlier close gets the handshake's own diagnosis.
+const ABANDONED_WAIT_MIN: Duration = Duration::from_millis(500);
 const TLS_TIMEOUT_DETAIL: &str = "the TLS handshake timed out";
 
 /// A socket that is ready for MQTT.
@@ -142,14 +144,15 @@ async fn queue_hello<'a>(
     tcp.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
     gate.hello.set(TlsHello::Queued);
     let (since, permit) = (Instant::now(), handshakes.acquire().await);
+    if since.elapsed() >= ABANDONED_WAIT_MIN {
+        tcp.ready(Interest::READABLE).await.ok().filter(|ready| !ready.is_read_closed())?;
+    }
+    // This comes first, because evictions during the backpressure could otherwise stop all handshakes.
+    gate.hello.set(TlsHello::Admitted);
     let backpressure = shared.broker.overload.connect_delay() / BACKPRESSURE_DIVISOR;
     if backpressure > PERMIT_DURATION {
         sleep(backpressure).await;
     }
-    if since.elapsed() >= CONGESTION_DELAY {
-        tcp.ready(Interest::READABLE).await.ok().filter(|ready| !ready.is_read_closed())?;
-    }
-    gate.hello.set(TlsHello::Admitted);
     Some(permit)
 }
 

@@ -305,3 +305,16 @@ async fn listeners_over_tls_need_certificates() {
     let started = MqttListeners::start(config, world.broker.clone()).await;
     assert!(matches!(started, Err(StartError::NoCertificate)));
 }
+
+#[tokio::test]
+async fn clients_that_stall_before_or_within_their_hello_block_no_other_handshake() {
+    let secured = secured(Limits::default()).await;
+    let mut stalled = Vec::new();
+    for length in [0, 10].repeat(16) {
+        let mut raw = Raw::open(secured.mqtts()).await;
+        raw.send(&HELLO_OF_OLD_CIPHERS[..length]).await;
+        stalled.push(raw);
+    }
+    let _healthy = secured.connect(&v311("healthy", 60)).await;
+    assert_eq!(secured.world.broker.sockets.count(), stalled.len() + 1, "it waited for no timeout");
+}
