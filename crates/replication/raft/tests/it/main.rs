@@ -68,8 +68,7 @@ async fn an_abandoned_claim_is_released_automatically() {
     cluster.serve();
     let presence = cluster.node(2).replication.presence();
     // Polled once, so that it is queued, then dropped.
-    let dropped = tokio::time::timeout(Duration::ZERO, presence.claim(claim("gone"))).await;
-    assert!(dropped.is_err());
+    assert!(futures_util::FutureExt::now_or_never(presence.claim(claim("gone"))).is_none());
     assert!(presence.wait_for_releases(WITHIN).await);
     let answer = answered(cluster.node(1), "gone").await;
     assert!(!answer.online);
