@@ -91,3 +91,5 @@ pub const STORED_SUBSCRIPTIONS: u8 = 9;
 pub const RETAINED_WILL_FLUSHES: u8 = 9;
 /// The audit record of a batch names its resources.
 pub const AUDITED_BATCH_NAMES: u8 = 9;
+/// Every takeover from another node is deferred.
+pub const DEFERRAL_WITHOUT_WILL: u8 = 9;

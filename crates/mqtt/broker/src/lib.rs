@@ -91,6 +91,7 @@ pub use connection::{
     signals::ConnectionSignal,
     sockets::{ClosingSignal, OpenSocket, Sockets},
     traffic::{ByteCounters, PacketCounters, TrafficCounters},
+    waiting_packets::WaitingPackets,
 };
 pub use data_plane::HttpDataPlane;
 pub use delivery::{

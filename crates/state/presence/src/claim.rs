@@ -1,4 +1,4 @@
-//! The one form of a claim, and its conversion to and from the seven operations that store it.
+//! The one form of a claim, and its conversion to and from the operations that store it.
 
 use crate::{ClaimDetails, Operation};
 use rollcall_types::Owner;
@@ -12,6 +12,8 @@ pub struct Claim {
     pub with_history: bool,
     /// If set, a connection on another node can defer the claim, unless its owner is listed.
     pub defer_except: Option<Box<[Owner]>>,
+    /// If set, that connection needs no will. A history implies it.
+    pub defer_without_will: bool,
 }
 
 /// The rules under which a claim is applied. Each variant includes the rules of the previous one. A cluster with inbox
@@ -31,6 +33,7 @@ impl Claim {
     /// Returns `None` for the other operations, each of which needs its own arm in `transitions/mod.rs`.
     pub(crate) fn decode(operation: Operation) -> Option<Claim> {
         use ClaimKind::{Guarded, Plain, Session};
+        let defer_without_will = matches!(operation, Operation::AlwaysDeferrableClaim { .. });
         let (details, kind, with_history, defer_except) = match operation {
             Operation::Claim(details) => (details, Plain, false, None),
             Operation::GuardedClaim(details) => (details, Guarded, false, None),
@@ -42,6 +45,7 @@ impl Claim {
             Operation::DeferrableClaimExcept { details, with_history, exempt } => {
                 (details, Session, with_history, Some(exempt))
             }
+            Operation::AlwaysDeferrableClaim { details, exempt } => (details, Session, false, Some(exempt)),
             Operation::Release { .. }
             | Operation::Kick { .. }
             | Operation::ChangeKeepAlive { .. }
@@ -50,7 +54,7 @@ impl Claim {
             | Operation::ChangeWillOwner { .. }
             | Operation::ReportWill(_) => return None,
         };
-        Some(Claim { details, kind, with_history, defer_except })
+        Some(Claim { details, kind, with_history, defer_except, defer_without_will })
     }
 
     /// Returns the oldest operation that can store the claim. Only a session claim can be deferred, and a claim with a
@@ -58,8 +62,11 @@ impl Claim {
     #[must_use]
     pub fn encode(self) -> Operation {
         use ClaimKind::{Guarded, Plain, Session};
-        let Claim { details, kind, with_history, defer_except } = self;
+        let Claim { details, kind, with_history, defer_except, defer_without_will } = self;
         match (kind, with_history, defer_except) {
+            (Session, false, Some(exempt)) if defer_without_will => {
+                Operation::AlwaysDeferrableClaim { details, exempt }
+            }
             (Session, _, Some(exempt)) if !exempt.is_empty() => {
                 Operation::DeferrableClaimExcept { details, with_history, exempt }
             }

@@ -94,6 +94,9 @@ pub enum Operation {
     /// Replaces the authorization data of the pending will of this epoch, whether the client is connected or not. Any
     /// node may propose it. Since format version 8.
     ChangeWillOwner { client_id: ClientId, epoch: Epoch, will_owner: Vec<u8> },
+    /// Like [`Operation::DeferrableClaimExcept`] without a history, but a connection without a will also defers it.
+    /// Since format version 9.
+    AlwaysDeferrableClaim { details: Box<ClaimDetails>, exempt: Box<[Owner]> },
 }
 
 /// What an incarnation reports about the wills that its claims trigger. The epoch is that of the will's connection.
@@ -121,6 +124,7 @@ impl Operation {
             | Operation::DeferrableClaim(_)
             | Operation::DeferrableClaimWithHistory(_)
             | Operation::DeferrableClaimExcept { .. } => 8,
+            Operation::AlwaysDeferrableClaim { .. } => 9,
         }
     }
 }

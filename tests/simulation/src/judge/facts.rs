@@ -85,6 +85,7 @@ fn applied_claims<'a>(
                 claims.push(&**details);
             } else if let Operation::DeferrableClaim(details)
             | Operation::DeferrableClaimWithHistory(details)
+            | Operation::AlwaysDeferrableClaim { details, .. }
             | Operation::DeferrableClaimExcept { details, .. } = operation
                 && connected
                     .get(claims.len())

@@ -9,12 +9,11 @@ use rollcall_session::ConnectRequest;
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::{runtime::Handle, time::timeout};
-use tokio_util::sync::CancellationToken;
 
 /// How long the end of a connection waits for its messages to be routed. It is shorter than the grace period of
 /// the reconciliation.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// How long a session stays attached to its inbox for those messages.
+/// How long those messages delay a DISCONNECT, or keep a session attached to its inbox.
 const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Returns the release reason that discards the will of a CONNECT that is not accepted (MQTT-3.1.2-8). A delayed will
@@ -210,14 +209,15 @@ impl HeldClaim {
 
     /// Records that the client's DISCONNECT was read but waits behind other packets. A takeover then waits for it.
     pub fn record_waiting_disconnect(&self) {
-        self.connection.waiting_disconnect.get_or_init(CancellationToken::new);
+        self.connection.waiting.set_disconnect();
     }
 
-    /// Routes the messages that wait for lookups. Call it before the release, because a persistent session's QoS 2
-    /// message needs the inbox to record its packet identifier.
+    /// Routes the messages that wait for lookups or commits. Call it before the release: a persistent session's QoS 2
+    /// message needs the inbox to record its packet identifier, and after a DISCONNECT the next connection follows at once.
     pub async fn route_waiting_messages(&self, reason: DisconnectReason) {
         let routed = self.connector.unrouted.pending(Some(&self.connection.client_id));
-        let Some(routed) = routed.filter(|_| self.connection.session.has_inbox()) else { return };
+        let must_wait = self.connection.session.has_inbox() || reason.is_client_initiated();
+        let Some(routed) = routed.filter(|_| must_wait) else { return };
         if reason.is_client_initiated() {
             self.record_waiting_disconnect();
         }
@@ -253,9 +253,7 @@ impl Drop for HeldClaim {
             let reason = self.drop_reason.unwrap_or(DisconnectReason::ConnectionLost);
             drop(self.connector.finish_connection(&self.connection, reason));
         }
-        if let Some(released) = self.connection.waiting_disconnect.get() {
-            released.cancel();
-        }
+        self.connection.waiting.clear();
     }
 }
 

@@ -4,7 +4,7 @@
 //! The partition defers such a claim and names the owner. The new node asks that owner to prepare, and claims again.
 
 use crate::{
-    connection::registry::Registry,
+    connection::{Connection, registry::Registry},
     delivery::{LocalDelivery, publisher_queues::PublisherQueues},
     diagnostics::closed_connections::ClosedConnections,
     peers::{
@@ -27,7 +27,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(1);
 /// How long the owner waits for routing before it replies that it needs more time.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(100);
-/// After this long, the packets ahead of a waiting DISCONNECT are discarded.
+/// After this long, the packets ahead of a waiting DISCONNECT are processed without waits, or discarded.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an owner that responds delays a CONNECT. It outlasts a release that was sent to a failed leader.
 const DEFERRAL_MAX: Duration = Duration::from_secs(3);
@@ -66,7 +66,7 @@ impl TakeoverCoordinator {
         details: &impl Fn() -> ClaimDetails,
     ) -> Result<ClaimGranted, ClaimError> {
         let first = details();
-        self.wait_for_local_disconnect(&first).await;
+        self.wait_for_local_connection(&first).await;
         let mut result = self.store.claim_or_defer(first, self.exempt_owners()).await;
         let since = Instant::now();
         while let Err(ClaimError::Deferred(holder)) = result {
@@ -86,13 +86,15 @@ impl TakeoverCoordinator {
     }
 
     /// One node's releases and claims are applied in order, so the release only has to be queued.
-    async fn wait_for_local_disconnect(&self, claim: &ClaimDetails) {
+    async fn wait_for_local_connection(&self, claim: &ClaimDetails) {
         let Some(previous) = self.registry.connection_of(&claim.client_id) else { return };
-        let Some(released) = previous.waiting_disconnect.get() else { return };
-        let may_take_over = !claim.bind_account || previous.account.username == claim.username;
-        if may_take_over && timeout(BACKLOG_TIMEOUT, released.cancelled()).await.is_err() {
-            previous.request_close(CloseReason::Takeover);
-            let _ = timeout(DEFERRAL_MAX - BACKLOG_TIMEOUT, released.cancelled()).await;
+        if claim.bind_account && previous.account.username != claim.username {
+            return;
+        }
+        let (since, mut waited) = (Instant::now(), Duration::ZERO);
+        while waited < DEFERRAL_MAX && expedite_packets(&previous, waited >= BACKLOG_TIMEOUT) {
+            sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
+            waited = since.elapsed();
         }
     }
 
@@ -134,17 +136,11 @@ impl TakeoverCoordinator {
         if let Some(waits) = connection.as_ref().and_then(|connection| connection.lookup_waits.lock().take()) {
             waits.cancel();
         }
-        let is_leaving = match connection {
-            Some(connection) => {
-                let has_disconnect = connection.waiting_disconnect.get().is_some();
-                if has_disconnect && discard_backlog {
-                    connection.request_close(CloseReason::Takeover);
-                }
-                has_disconnect
-            }
+        let needs_time = match connection {
+            Some(connection) => expedite_packets(&connection, discard_backlog),
             None => self.may_be_releasing(client_id),
         };
-        if is_leaving {
+        if needs_time {
             return PeerReply::Unavailable;
         }
         let Some(routed) = self.unrouted.pending(Some(client_id)) else { return PeerReply::Flushed };
@@ -158,4 +154,21 @@ impl TakeoverCoordinator {
         let last_end = self.closed.find(client_id).into_iter().next().and_then(|record| record.end);
         !is_connecting || last_end.is_some_and(|end| end.reason == DisconnectReason::Normal.name())
     }
+}
+
+/// Returns true if the connection still has waiting packets. Once the takeover is overdue, a client that has sent
+/// DISCONNECT gets the time until the next call.
+fn expedite_packets(connection: &Connection, is_overdue: bool) -> bool {
+    if connection.waiting.is_empty() {
+        return false;
+    }
+    connection.cancel_read_waits();
+    if is_overdue && connection.waiting.has_disconnect() {
+        if connection.signals.deferred_reason().is_some() {
+            connection.request_close(CloseReason::Takeover);
+        } else {
+            connection.signals.defer_close(CloseReason::Takeover);
+        }
+    }
+    true
 }

@@ -15,10 +15,11 @@ pub(crate) mod reply_matching;
 pub(crate) mod signals;
 pub(crate) mod sockets;
 pub(crate) mod traffic;
+pub(crate) mod waiting_packets;
 
 use crate::{
     batch,
-    client_session::{ClientSession, PollStats, inbox_link::InboxLink},
+    client_session::{ClientSession, PollStats, inbox_link::InboxLink, pending_reads::PendingReads},
     connection::{
         activity::Undelivered,
         calls::ConnectionCalls,
@@ -27,6 +28,7 @@ use crate::{
         read_checks::ReadChecks,
         signals::{ConnectionSignal, ConnectionSignals},
         traffic::PacketCounters,
+        waiting_packets::WaitingPackets,
     },
     metrics::Metrics,
     recent_set::RecentSet,
@@ -93,8 +95,7 @@ pub struct Connection {
     /// Created for the first message that waits for a lookup, and cancelled when the connection ends. A request to
     /// prepare a takeover cancels and removes it.
     pub(crate) lookup_waits: Mutex<Option<CancellationToken>>,
-    /// Created if the client's DISCONNECT waits behind other packets, and cancelled once the claim is given up.
-    pub(crate) waiting_disconnect: OnceLock<CancellationToken>,
+    pub waiting: WaitingPackets,
     /// True if the presence store has already ended the claim, so no release is needed.
     claim_ended: AtomicBool,
     /// True if the connection has, or has ever had, credentials that expire.
@@ -157,7 +158,7 @@ impl Connection {
             claimed_at: None,
             has_abandoned_publish: AtomicBool::new(false),
             lookup_waits: Mutex::default(),
-            waiting_disconnect: OnceLock::new(),
+            waiting: WaitingPackets::default(),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
             read_checks: None,
@@ -327,20 +328,35 @@ impl Connection {
 
     /// Like [`Self::request_close`], but a persistent session first finishes the QoS 2 handshakes that its client has
     /// started. The handshakes could continue on another node, but a Mosquitto client publishes those messages again if
-    /// its first reconnect fails.
+    /// its first reconnect fails. Any session first processes its [`WaitingPackets`].
     pub(crate) fn close_after_handshakes(&self, order: CloseReason) {
         if self.session.has_inbox() {
             self.with_session(|session| session.map(Session::stop_new_handshakes));
+        }
+        if self.session.has_inbox() || !self.waiting.is_empty() {
             self.signals.defer_close(order);
+            self.cancel_read_waits();
         } else {
             self.request_close(order);
         }
     }
 
-    /// Applies a deferred close request if no QoS 2 handshake is open. The connection's task calls this after flushing
-    /// its output.
+    /// Resumes a publish that waits for the retained messages of a new subscription.
+    pub(crate) fn cancel_read_waits(&self) {
+        self.session.with_pending_reads(PendingReads::cancel);
+    }
+
+    /// Returns true if a takeover is about to discard the packets ahead of the client's DISCONNECT.
+    #[must_use]
+    pub fn is_takeover_overdue(&self) -> bool {
+        self.signals.deferred_reason() == Some(CloseReason::Takeover)
+    }
+
+    /// Applies a deferred close request if no packet waits and no QoS 2 handshake is open. The connection's task calls
+    /// this after flushing its output.
     pub fn on_output_flushed(&self) {
         if let Some(order) = self.signals.deferred_reason()
+            && self.waiting.is_empty()
             && !self.with_session(|session| session.is_some_and(|session| session.has_open_handshakes()))
         {
             self.request_close(order);

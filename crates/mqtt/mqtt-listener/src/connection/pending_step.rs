@@ -56,6 +56,10 @@ impl PendingStep {
         matches!(self, PendingStep::PreviousWill { .. } | PendingStep::RetainedRead { .. })
     }
 
+    pub(crate) fn changes_subscriptions(&self) -> bool {
+        matches!(self, PendingStep::Subscribe { .. } | PendingStep::PathChange { .. } | PendingStep::Unsubscribe { .. })
+    }
+
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StepResult> {
         match self {
             PendingStep::Publish { steps, .. } => Pin::new(steps).poll(cx).map(StepResult::Dispatched),

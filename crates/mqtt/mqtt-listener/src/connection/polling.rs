@@ -74,6 +74,7 @@ impl Engine {
         self.outbound.update_memory_charge(delivery);
         if let Some(connection) = self.outbound.connection() {
             self.broker.publisher.record_waiting(connection, self.has_waiting_publish());
+            connection.waiting.set_publishes(self.should_delay_close());
             if is_idle && self.deferred_acks.is_empty() {
                 connection.on_output_flushed();
             }

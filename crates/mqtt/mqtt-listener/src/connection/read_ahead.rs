@@ -54,6 +54,8 @@ struct Deadlines {
     left_at: Option<BootTime>,
     /// See [`ORDERLY_DRAIN_TIMEOUT_MS`].
     is_orderly: bool,
+    /// Set once no time is left to wait for a SUBSCRIBE or UNSUBSCRIBE.
+    skips_subscriptions: bool,
     discarding_since: Option<BootTime>,
 }
 
@@ -123,6 +125,20 @@ impl Engine {
         self.poll_read_ahead(now, cx)
     }
 
+    /// Returns true if a takeover or a drain should wait for publishes that were read and not processed. Backpressure
+    /// counts only after the client has left, because a connected client may never catch up.
+    #[inline]
+    pub(super) fn should_delay_close(&self) -> bool {
+        let ahead = self.read_ahead.as_deref();
+        let may_catch_up = self.pending_step.as_deref().is_some_and(PendingStep::changes_subscriptions)
+            || ahead.is_some_and(|ahead| ahead.deadlines.left_at.is_some());
+        let may_have_publishes = || match ahead {
+            Some(ahead) => ahead.unprocessed_publishes() > 0 && !ahead.is_discarding(),
+            None => self.outbound.io.with_read_buf(|buf| !buf.is_empty()),
+        };
+        self.awaits_retained_read() || (may_catch_up && may_have_publishes())
+    }
+
     fn awaits_retained_read(&self) -> bool {
         matches!(self.pending_step.as_deref(), Some(PendingStep::RetainedRead { .. }))
     }
@@ -183,6 +199,12 @@ impl Engine {
             Action::Wait if is_closed && self.throttled.is_some() && !is_discarding => Action::Discard,
             action => action,
         };
+        // A client that has left needs no SUBACK, so a stalled subscription must not cost it the publishes behind it.
+        deadlines.skips_subscriptions |=
+            action == Action::Discard || self.outbound.connection().is_some_and(|open| open.is_takeover_overdue());
+        if deadlines.skips_subscriptions && self.pending_step.take_if(|step| step.changes_subscriptions()).is_some() {
+            return Poll::Ready(Wakeup::PollAgain);
+        }
         match action {
             Action::Wait => {}
             Action::Discard => {

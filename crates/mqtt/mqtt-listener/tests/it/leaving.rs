@@ -8,7 +8,7 @@ use crate::{
 };
 use rollcall_broker::Extensions;
 use rollcall_contracts::DeliveryTarget;
-use rollcall_session::Limits;
+use rollcall_session::{CloseReason, Limits};
 use rollcall_types::DisconnectReason;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -175,8 +175,14 @@ async fn an_immediate_reconnect_overtakes_neither_a_burst_nor_its_disconnect() {
 }
 
 #[tokio::test]
-async fn a_retained_publish_waits_for_a_pending_read_only_until_its_client_leaves() {
-    for sends_disconnect in [false, true] {
+async fn a_retained_publish_waits_for_a_pending_read_only_until_its_connection_ends() {
+    enum End {
+        Disconnect,
+        Close,
+        Takeover,
+        Drain,
+    }
+    for end in [End::Disconnect, End::Close, End::Takeover, End::Drain] {
         // No task serves the reads, so they stay pending.
         let retained = Arc::new(FakeRetained::default());
         let extensions = Extensions { retained: Some(retained.clone()), ..Extensions::default() };
@@ -187,9 +193,13 @@ async fn a_retained_publish_waits_for_a_pending_read_only_until_its_client_leave
         raw.send(&[publish(0x33, 5, b"", b"1"), publish(0x33, 6, b"", b"2")].concat()).await;
         sees_nothing(&raw).await;
         assert!(retained.kept.lock().unwrap().is_empty());
-        match sends_disconnect {
-            true => raw.send(DISCONNECT).await,
-            false => raw.0.shutdown().await.unwrap(),
+        match end {
+            End::Disconnect => raw.send(DISCONNECT).await,
+            End::Close => raw.0.shutdown().await.unwrap(),
+            End::Takeover => drop(world.connect(&v311("a", 60)).await),
+            End::Drain => {
+                world.broker.drainer.begin(CloseReason::Shutdown, None).move_clients(|| Duration::from_secs(3)).await
+            }
         }
         let stored = until("both messages", || retained.kept.lock().unwrap().len() == 2);
         timeout(Duration::from_secs(5), stored).await.expect("they must not wait for the read's timeout");

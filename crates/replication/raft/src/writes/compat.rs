@@ -9,6 +9,7 @@ pub(super) struct ClaimSupport {
     pub(super) kind: ClaimKind,
     pub(super) with_history: bool,
     pub(super) can_defer: bool,
+    pub(super) defer_without_will: bool,
 }
 
 impl ClaimSupport {
@@ -21,11 +22,17 @@ impl ClaimSupport {
         } else {
             ClaimKind::Plain
         };
-        ClaimSupport { kind, with_history, can_defer: groups.can_write_format(formats::SCALE_OUT) }
+        ClaimSupport {
+            kind,
+            with_history,
+            can_defer: groups.can_write_format(formats::SCALE_OUT),
+            defer_without_will: groups.can_write_format(formats::DEFERRAL_WITHOUT_WILL),
+        }
     }
 
     pub(super) fn encode(self, details: Box<ClaimDetails>, defer_except: Option<&[Owner]>) -> Operation {
-        let defer_except = defer_except.filter(|_| self.can_defer).map(Box::from);
-        Claim { details, kind: self.kind, with_history: self.with_history, defer_except }.encode()
+        let ClaimSupport { kind, with_history, can_defer, defer_without_will } = self;
+        let defer_except = defer_except.filter(|_| can_defer).map(Box::from);
+        Claim { details, kind, with_history, defer_except, defer_without_will }.encode()
     }
 }

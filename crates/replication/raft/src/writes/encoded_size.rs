@@ -16,7 +16,8 @@ pub(crate) fn operation_bytes(operation: &Operation) -> usize {
         | Operation::DeferrableClaim(details)
         | Operation::DeferrableClaimWithHistory(details)
         | Operation::ClaimWithHistory { details, .. } => claim_bytes(details),
-        Operation::DeferrableClaimExcept { details, exempt, .. } => claim_bytes(details) + exempt.len() * FIXED_BYTES,
+        Operation::DeferrableClaimExcept { details, exempt, .. }
+        | Operation::AlwaysDeferrableClaim { details, exempt } => claim_bytes(details) + exempt.len() * FIXED_BYTES,
         Operation::ReportWill(WillReport::Enable) => FIXED_BYTES,
         Operation::Release { client_id, .. }
         | Operation::ReportWill(WillReport::Published(client_id, _) | WillReport::Failed(client_id, _))

@@ -351,7 +351,8 @@ mod tests {
     use rollcall_presence::ClaimKind;
     use rollcall_types::{ClientId, Message, MessageProperties, Protocol, QoS, Will};
 
-    const PLAIN: ClaimSupport = ClaimSupport { kind: ClaimKind::Plain, with_history: false, can_defer: false };
+    const PLAIN: ClaimSupport =
+        ClaimSupport { kind: ClaimKind::Plain, with_history: false, can_defer: false, defer_without_will: false };
 
     fn waiting(count: usize, will_bytes: usize) -> VecDeque<QueuedOperation> {
         let message = Message {

@@ -54,7 +54,7 @@ impl PartitionState {
         let (exempt, details) = (claim.defer_except.as_ref()?, &claim.details);
         self.record(details.client_id.as_str())
             .filter(|record| record.online() && record.owner.node != owner.node && !exempt.contains(&record.owner))
-            .filter(|record| claim.with_history || record.will().is_some())
+            .filter(|record| claim.defer_without_will || claim.with_history || record.will().is_some())
             .filter(|record| !details.bind_account || record.username() == details.username)
             .map(|record| ReplacedClaim { owner: record.owner, epoch: record.epoch })
     }

@@ -17,7 +17,8 @@ fn claim(exempt: &[Owner]) -> Operation {
 }
 
 fn encoded(kind: ClaimKind, with_history: bool, exempt: Option<&[Owner]>) -> Operation {
-    Claim { details: Box::new(details("a")), kind, with_history, defer_except: exempt.map(Box::from) }.encode()
+    let defer_except = exempt.map(Box::from);
+    Claim { details: Box::new(details("a")), kind, with_history, defer_except, defer_without_will: false }.encode()
 }
 
 #[test]
@@ -71,4 +72,19 @@ fn a_retry_distinguishes_a_deferred_claim_from_a_revoked_one() {
     assert_eq!(retry(&mut world, 2), granted);
     world.operate(owner(3, 1), claim(&[]));
     assert_eq!(retry(&mut world, 2), Outcome::Deferred { holder: None, revoked: Some(Epoch(2)) });
+}
+
+#[test]
+fn since_format_9_a_connection_without_a_will_defers_a_claim() {
+    let claim = |exempt: Owner| {
+        let (details, defer_except) = (Box::new(details("a")), Some([exempt].into()));
+        Claim { details, kind: ClaimKind::Session, with_history: false, defer_except, defer_without_will: true }
+            .encode()
+    };
+    let outcome = |node, exempt| held_on_node_1(false).operate(owner(node, 1), claim(owner(exempt, 1)));
+    assert!(matches!(outcome(2, 3), Outcome::Deferred { holder: Some(_), .. }));
+    assert!(matches!(outcome(2, 1), Outcome::SessionClaimed { .. }));
+    assert!(matches!(outcome(1, 3), Outcome::SessionClaimed { .. }));
+    assert_eq!(claim(owner(3, 1)).format_version(), 9);
+    hold_in(9, "deferrals", &[("a claim that any connection defers", claim(owner(3, 1)))]);
 }

@@ -289,6 +289,7 @@ fn is_true(
         | Operation::SessionClaim(claim)
         | Operation::DeferrableClaim(claim)
         | Operation::DeferrableClaimWithHistory(claim)
+        | Operation::AlwaysDeferrableClaim { details: claim, .. }
         | Operation::DeferrableClaimExcept { details: claim, .. }
         | Operation::ClaimWithHistory { details: claim, .. } => claim.client_id.as_str(),
         Operation::Release { client_id, .. }

@@ -123,6 +123,7 @@ impl Naive {
                 | Operation::SessionClaim(details)
                 | Operation::DeferrableClaim(details)
                 | Operation::DeferrableClaimWithHistory(details)
+                | Operation::AlwaysDeferrableClaim { details, .. }
                 | Operation::DeferrableClaimExcept { details, .. }
                 | Operation::ClaimWithHistory { details, .. } => details,
                 Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
@@ -153,6 +154,7 @@ impl Naive {
             Operation::ChangeWatches(_) => Outcome::Changed,
             Operation::DeferrableClaim(_)
             | Operation::DeferrableClaimWithHistory(_)
+            | Operation::AlwaysDeferrableClaim { .. }
             | Operation::DeferrableClaimExcept { .. } => unreachable!("the model generates no deferrable claims"),
             Operation::GuardedClaim(details)
             | Operation::SessionClaim(details)

@@ -10,6 +10,7 @@ pub(crate) mod fairness;
 pub(crate) mod http_publish;
 pub(crate) mod moving;
 pub(crate) mod point_to_point;
+pub(crate) mod quick_reconnects;
 pub(crate) mod retained;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;
