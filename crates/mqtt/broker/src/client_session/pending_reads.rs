@@ -40,11 +40,6 @@ impl PendingReads {
         })
     }
 
-    /// Ends the waits. The reads continue.
-    pub(crate) fn cancel(&mut self) {
-        self.0.drain(..).for_each(|read| read.finished.cancel());
-    }
-
     fn remove_finished(&mut self) {
         while self.0.front().is_some_and(|read| read.finished.is_cancelled() || read.deadline <= Instant::now()) {
             self.0.pop_front();

@@ -102,7 +102,7 @@ impl Connector {
             return self.store.release(client_id, epoch, reason);
         };
         if !reason.triggers_will() {
-            // A delayed release would let a quick reconnect publish the discarded will. Only the socket's close waits.
+            // A further delay could let a quick reconnect publish the discarded will. Only the socket's close waits.
             let released = self.store.release(client_id, epoch, reason);
             return Box::pin(async move {
                 let _ = timeout(ROUTING_TIMEOUT, routed).await;
@@ -216,7 +216,8 @@ impl HeldClaim {
     /// message needs the inbox to record its packet identifier, and after a DISCONNECT the next connection follows at once.
     pub async fn route_waiting_messages(&self, reason: DisconnectReason) {
         let routed = self.connector.unrouted.pending(Some(&self.connection.client_id));
-        let must_wait = self.connection.session.has_inbox() || reason.is_client_initiated();
+        let must_wait = self.connection.session.has_inbox()
+            || (reason.is_client_initiated() && !Mutant::ReleaseBeforeRouting.is_on());
         let Some(routed) = routed.filter(|_| must_wait) else { return };
         if reason.is_client_initiated() {
             self.record_waiting_disconnect();

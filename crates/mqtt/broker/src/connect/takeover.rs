@@ -27,7 +27,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(1);
 /// How long the owner waits for routing before it replies that it needs more time.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(100);
-/// After this long, the packets ahead of a waiting DISCONNECT are processed without waits, or discarded.
+/// After this long, waiting packets are overdue: those that cannot be processed at once are discarded.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an owner that responds delays a CONNECT. It outlasts a release that was sent to a failed leader.
 const DEFERRAL_MAX: Duration = Duration::from_secs(3);
@@ -92,7 +92,7 @@ impl TakeoverCoordinator {
             return;
         }
         let (since, mut waited) = (Instant::now(), Duration::ZERO);
-        while waited < DEFERRAL_MAX && expedite_packets(&previous, waited >= BACKLOG_TIMEOUT) {
+        while waited < DEFERRAL_MAX && self.expedite_packets(&previous, waited >= BACKLOG_TIMEOUT) {
             sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
             waited = since.elapsed();
         }
@@ -126,8 +126,8 @@ impl TakeoverCoordinator {
         false
     }
 
-    /// Handles [`PeerRequest::PrepareTakeover`]. A client that has not left stays connected, because the new CONNECT
-    /// may still fail.
+    /// Handles [`PeerRequest::PrepareTakeover`]. A client that has no overdue packets stays connected, because the new
+    /// CONNECT may still fail.
     pub(crate) async fn prepare(&self, client_id: &ClientId, claim: ReplacedClaim, discard_backlog: bool) -> PeerReply {
         if self.lease.serving() != Some(claim.owner.incarnation) {
             return PeerReply::None;
@@ -137,7 +137,7 @@ impl TakeoverCoordinator {
             waits.cancel();
         }
         let needs_time = match connection {
-            Some(connection) => expedite_packets(&connection, discard_backlog),
+            Some(connection) => self.expedite_packets(&connection, discard_backlog),
             None => self.may_be_releasing(client_id),
         };
         if needs_time {
@@ -154,21 +154,23 @@ impl TakeoverCoordinator {
         let last_end = self.closed.find(client_id).into_iter().next().and_then(|record| record.end);
         !is_connecting || last_end.is_some_and(|end| end.reason == DisconnectReason::Normal.name())
     }
-}
 
-/// Returns true if the connection still has waiting packets. Once the takeover is overdue, a client that has sent
-/// DISCONNECT gets the time until the next call.
-fn expedite_packets(connection: &Connection, is_overdue: bool) -> bool {
-    if connection.waiting.is_empty() {
-        return false;
-    }
-    connection.cancel_read_waits();
-    if is_overdue && connection.waiting.has_disconnect() {
-        if connection.signals.deferred_reason().is_some() {
-            connection.request_close(CloseReason::Takeover);
-        } else {
-            connection.signals.defer_close(CloseReason::Takeover);
+    /// Returns true if the connection still has waiting packets.
+    fn expedite_packets(&self, connection: &Arc<Connection>, is_overdue: bool) -> bool {
+        if connection.waiting.is_empty() {
+            return false;
         }
+        if is_overdue && connection.waiting.set_overdue() {
+            connection.signals.wake();
+            // A DISCONNECT must be committed before the claim. Any other connection is left to the claim, but may now miss
+            // a SUBACK, so it ends even if the new CONNECT fails.
+            let grace = if connection.waiting.has_disconnect() { RETRY_DELAY_MAX } else { DEFERRAL_MAX };
+            let connection = connection.clone();
+            self.unrouted.tasks.spawn(async move {
+                sleep(grace).await;
+                connection.request_close(CloseReason::Takeover);
+            });
+        }
+        true
     }
-    true
 }

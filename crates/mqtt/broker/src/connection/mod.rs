@@ -19,7 +19,7 @@ pub(crate) mod waiting_packets;
 
 use crate::{
     batch,
-    client_session::{ClientSession, PollStats, inbox_link::InboxLink, pending_reads::PendingReads},
+    client_session::{ClientSession, PollStats, inbox_link::InboxLink},
     connection::{
         activity::Undelivered,
         calls::ConnectionCalls,
@@ -335,21 +335,9 @@ impl Connection {
         }
         if self.session.has_inbox() || !self.waiting.is_empty() {
             self.signals.defer_close(order);
-            self.cancel_read_waits();
         } else {
             self.request_close(order);
         }
-    }
-
-    /// Resumes a publish that waits for the retained messages of a new subscription.
-    pub(crate) fn cancel_read_waits(&self) {
-        self.session.with_pending_reads(PendingReads::cancel);
-    }
-
-    /// Returns true if a takeover is about to discard the packets ahead of the client's DISCONNECT.
-    #[must_use]
-    pub fn is_takeover_overdue(&self) -> bool {
-        self.signals.deferred_reason() == Some(CloseReason::Takeover)
     }
 
     /// Applies a deferred close request if no packet waits and no QoS 2 handshake is open. The connection's task calls

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Only the connection's task writes it.
 #[derive(Debug, Default)]
 pub struct WaitingPackets {
     publishes: AtomicBool,
     disconnect: AtomicBool,
+    overdue: AtomicBool,
 }
 
 impl WaitingPackets {
@@ -23,6 +23,17 @@ impl WaitingPackets {
     pub(crate) fn clear(&self) {
         self.set_publishes(false);
         self.disconnect.store(false, Ordering::Release);
+    }
+
+    /// Returns false if they were already overdue.
+    pub(crate) fn set_overdue(&self) -> bool {
+        !self.overdue.swap(true, Ordering::AcqRel)
+    }
+
+    /// Returns true if a takeover is about to drop the packets, so they must not wait for a subscription any longer.
+    #[must_use]
+    pub fn are_overdue(&self) -> bool {
+        self.overdue.load(Ordering::Acquire)
     }
 
     pub(crate) fn has_disconnect(&self) -> bool {

@@ -232,9 +232,6 @@ impl Retained {
     /// Returns a future to await if the client's publish could replace a retained message that one of its new
     /// subscriptions has not read yet. Check again afterwards.
     pub fn wait_for_read(&self, from: &Connection, message: &Message) -> Option<impl Future<Output = ()> + use<>> {
-        if from.signals.deferred_reason().is_some() {
-            return None;
-        }
         let modifiers = Modifiers::of(&from.account, &from.client_id, from.source);
         let rewritten = modifiers.and_then(|modifiers| modifiers.rewrite_message(message));
         let message = Some(rewritten.as_ref().unwrap_or(message)).filter(|message| message.retain)?;

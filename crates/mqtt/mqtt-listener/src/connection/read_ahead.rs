@@ -116,7 +116,7 @@ impl Engine {
         let start = self.behind_since.get_or_insert(now).plus_ms(START_DELAY_MS);
         let start = self.session.next_deadline().map_or(start, |deadline| deadline.min(start));
         // A read of retained messages may need the client's acknowledgements.
-        if now < start && !is_closed && !self.awaits_retained_read() {
+        if now < start && !is_closed && !self.awaits_retained_read() && !self.is_overdue() {
             self.timer.arm_by(start, now);
             return self.timer.poll_expired(cx).map(|()| Wakeup::PollAgain);
         }
@@ -125,18 +125,20 @@ impl Engine {
         self.poll_read_ahead(now, cx)
     }
 
-    /// Returns true if a takeover or a drain should wait for publishes that were read and not processed. Backpressure
-    /// counts only after the client has left, because a connected client may never catch up.
+    /// Returns true if a takeover or a drain should wait for publishes that were read and not processed.
     #[inline]
     pub(super) fn should_delay_close(&self) -> bool {
-        let ahead = self.read_ahead.as_deref();
-        let may_catch_up = self.pending_step.as_deref().is_some_and(PendingStep::changes_subscriptions)
-            || ahead.is_some_and(|ahead| ahead.deadlines.left_at.is_some());
-        let may_have_publishes = || match ahead {
-            Some(ahead) => ahead.unprocessed_publishes() > 0 && !ahead.is_discarding(),
-            None => self.outbound.io.with_read_buf(|buf| !buf.is_empty()),
-        };
-        self.awaits_retained_read() || (may_catch_up && may_have_publishes())
+        match (self.pending_step.as_deref(), self.read_ahead.as_deref()) {
+            (Some(step), _) if step.is_delayed_publish() => true,
+            // A throttled client may never catch up.
+            (_, Some(ahead)) => ahead.unprocessed_publishes() > 0 && !ahead.is_discarding() && self.throttled.is_none(),
+            (Some(_), None) => self.outbound.io.with_read_buf(|buf| !buf.is_empty()),
+            (None, None) => false,
+        }
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.outbound.connection().is_some_and(|connection| connection.waiting.are_overdue())
     }
 
     fn awaits_retained_read(&self) -> bool {
@@ -155,7 +157,7 @@ impl Engine {
         if let Some(arrival) = self.buffered_bytes_read_time() {
             self.session.record_activity(arrival);
         }
-        let awaits_read = self.awaits_retained_read();
+        let (awaits_read, is_overdue) = (self.awaits_retained_read(), self.is_overdue());
         let (io, may_respond) = (&self.outbound.io, !self.has_too_many_unsent_responses());
         let Some(ReadAhead { backlog, blocked, deadlines }) = self.read_ahead.as_deref_mut() else {
             return Poll::Pending;
@@ -186,9 +188,9 @@ impl Engine {
         if is_closed || backlog.has_disconnect() {
             deadlines.left_at.get_or_insert(now);
             deadlines.is_orderly = self.throttled.is_none() && (backlog.has_disconnect() || blocked.is_some());
-            if awaits_read {
-                return Poll::Ready(Wakeup::PendingStep(StepResult::ClientLeft));
-            }
+        }
+        if awaits_read && (is_overdue || deadlines.left_at.is_some()) {
+            return Poll::Ready(Wakeup::PendingStep(StepResult::ClientLeft));
         }
         let is_discarding = deadlines.discarding_since.is_some();
         let action = match deadlines.action(blocked.is_some(), now) {
@@ -199,9 +201,8 @@ impl Engine {
             Action::Wait if is_closed && self.throttled.is_some() && !is_discarding => Action::Discard,
             action => action,
         };
-        // A client that has left needs no SUBACK, so a stalled subscription must not cost it the publishes behind it.
-        deadlines.skips_subscriptions |=
-            action == Action::Discard || self.outbound.connection().is_some_and(|open| open.is_takeover_overdue());
+        // The connection ends without a SUBACK anyway, but the publishes behind it need not be lost.
+        deadlines.skips_subscriptions |= action == Action::Discard || is_overdue;
         if deadlines.skips_subscriptions && self.pending_step.take_if(|step| step.changes_subscriptions()).is_some() {
             return Poll::Ready(Wakeup::PollAgain);
         }

@@ -198,7 +198,11 @@ async fn a_retained_publish_waits_for_a_pending_read_only_until_its_connection_e
             End::Close => raw.0.shutdown().await.unwrap(),
             End::Takeover => drop(world.connect(&v311("a", 60)).await),
             End::Drain => {
-                world.broker.drainer.begin(CloseReason::Shutdown, None).move_clients(|| Duration::from_secs(3)).await
+                let mut drain = world.broker.drainer.begin(CloseReason::Shutdown, None);
+                drain.move_clients(|| Duration::ZERO).await;
+                sees_nothing(&raw).await;
+                raw.send(DISCONNECT).await;
+                drain.finish(Duration::from_secs(10)).await;
             }
         }
         let stored = until("both messages", || retained.kept.lock().unwrap().len() == 2);

@@ -11,17 +11,18 @@ use rollcall_test_cluster::{
 };
 use std::{collections::BTreeSet, thread, time::Duration};
 
-const DEVICES: usize = 8;
+const DEVICES: usize = 6;
 const DISCONNECT: &[u8] = b"\xE0\x00";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Every other device sends DISCONNECT. Returns the node for its next connection, which is the same one for half of them.
+/// A device sends DISCONNECT, closes its socket or goes silent. Returns the node for its next connection.
 fn leave(old: &mut Connection, device: usize) -> usize {
-    if device.is_multiple_of(2) {
-        old.send(DISCONNECT).unwrap();
+    match device % 3 {
+        0 => old.send(DISCONNECT).unwrap(),
+        1 => old.finish_sending(),
+        _ => {}
     }
-    old.finish_sending();
-    device / 2 % 2
+    device % 2
 }
 
 #[test]
