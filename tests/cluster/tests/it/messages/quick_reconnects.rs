@@ -6,13 +6,14 @@ use crate::{
     inboxes::devices::{arrive, persistent},
 };
 use rollcall_test_cluster::{
-    Cluster,
+    Cluster, Options,
     mqtt::{Connection, Version},
 };
 use std::{collections::BTreeSet, thread, time::Duration};
 
 const DEVICES: usize = 6;
 const DISCONNECT: &[u8] = b"\xE0\x00";
+const NO_MATCHING_SUBSCRIBERS: u8 = 0x10;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A device sends DISCONNECT, closes its socket or goes silent. Returns the node for its next connection.
@@ -59,13 +60,13 @@ fn a_reconnect_loses_no_publish_behind_a_subscribe() {
 
 #[test]
 fn a_retained_message_of_the_previous_connection_does_not_replace_a_newer_one() {
-    let cluster = &Cluster::beside_others();
+    let cluster = &Cluster::start(Options::alone("races retained commits against reconnects"));
     for device in 0..DEVICES {
         let id = format!("plant/{device}/state");
         let mut old = cluster.connect(0, &format!("plug-{device}"));
         (0..8).for_each(|_| old.begin_publish(&id, b"old", true).unwrap());
         let mut new = cluster.connect(leave(&mut old, device), &format!("plug-{device}"));
-        assert_eq!(new.publish_acknowledged(&id, b"new", true), Ok(0));
+        assert_eq!(new.publish_acknowledged(&id, b"new", true), Ok(NO_MATCHING_SUBSCRIBERS));
     }
     let states = retained(cluster, 2, "late", DEVICES);
     assert_eq!(states.values().filter(|state| *state == b"new").count(), DEVICES);
