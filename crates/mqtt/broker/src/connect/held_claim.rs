@@ -1,7 +1,7 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
 use crate::{connect::Connector, connection::Connection, metrics::Metrics, wills::reconnect::PreviousWills};
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use rollcall_contracts::{
     ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant, wall_clock,
 };
@@ -15,6 +15,8 @@ use tokio::{runtime::Handle, time::timeout};
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How long those messages delay a DISCONNECT, or keep a session attached to its inbox.
 const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
+/// How long stalled retained commits delay a release. It outlasts an election, and ends before a takeover gives up.
+const LATE_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the release reason that discards the will of a CONNECT that is not accepted (MQTT-3.1.2-8). A delayed will
 /// stays if the session resumes, because the claim has cancelled the previous connection's will in its favor.
@@ -94,7 +96,7 @@ impl Connector {
     }
 
     /// Releases the claim so that the will follows the messages that still wait to be routed.
-    fn release_after_messages(&self, connection: &Connection, reason: DisconnectReason) -> RecordFuture {
+    fn release_after_messages(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> RecordFuture {
         let (client_id, epoch) = (connection.client_id.clone(), connection.epoch);
         let routed = self.unrouted.pending(Some(&client_id)).filter(|_| !Mutant::ReleaseBeforeRouting.is_on());
         // A claim can be dropped after its runtime.
@@ -109,9 +111,9 @@ impl Connector {
                 released.await
             });
         }
-        let store = self.store.clone();
+        let (store, connection) = (self.store.clone(), connection.clone());
         let task = self.unrouted.tasks.spawn(async move {
-            let _ = timeout(ROUTING_TIMEOUT, routed).await;
+            let _ = timeout(ROUTING_TIMEOUT, routed.then(|()| connection.wait_for_late_commits())).await;
             store.release(client_id, epoch, reason).await
         });
         Box::pin(async move { task.await.unwrap_or(Err(ClaimError::Unavailable)) })
@@ -224,6 +226,7 @@ impl HeldClaim {
         }
         cancel_lookup_waits(&self.connection);
         let _ = Box::pin(timeout(DETACH_DELAY_MAX, routed)).await;
+        let _ = Box::pin(timeout(LATE_COMMIT_TIMEOUT, self.connection.wait_for_late_commits())).await;
     }
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.
@@ -242,7 +245,8 @@ impl HeldClaim {
 
     fn release_inner(mut self, reason: DisconnectReason) -> Option<RecordFuture> {
         self.released = true;
-        let released = self.connector.finish_connection(&self.connection, reason);
+        let finish = || self.connector.finish_connection(&self.connection, reason);
+        let released = self.connector.coordinator.while_releasing(&self.connection, finish);
         self.connector.registry.activity.record_close(&self.connection, reason);
         released
     }

@@ -13,6 +13,7 @@ use crate::{
     },
     resources::Resources,
 };
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::{ClaimError, ClaimGranted, LeaseGate, PresenceStore};
 use rollcall_presence::{ClaimDetails, ReplacedClaim};
@@ -44,6 +45,8 @@ pub(crate) struct TakeoverCoordinator {
     peers: PeerClient,
     /// The owners that failed to respond, and when the exemption of each ends.
     unresponsive: Mutex<BTreeMap<Owner, Instant>>,
+    /// The connections within [`Self::while_releasing`], at most one per thread.
+    releasing: Mutex<Vec<Arc<Connection>>>,
 }
 
 impl TakeoverCoordinator {
@@ -56,6 +59,7 @@ impl TakeoverCoordinator {
             unrouted: delivery.unrouted.clone(),
             peers: resources.peer_client.clone(),
             unresponsive: Mutex::default(),
+            releasing: Mutex::default(),
         })
     }
 
@@ -85,17 +89,27 @@ impl TakeoverCoordinator {
         result
     }
 
+    /// Keeps a connection visible to a local CONNECT between its removal from the registry and its release.
+    pub(super) fn while_releasing<T>(&self, connection: &Arc<Connection>, release: impl FnOnce() -> T) -> T {
+        self.releasing.lock().push(connection.clone());
+        let released = release();
+        self.releasing.lock().retain(|other| !Arc::ptr_eq(other, connection));
+        released
+    }
+
     /// One node's releases and claims are applied in order, so the release only has to be queued.
     async fn wait_for_local_connection(&self, claim: &ClaimDetails) {
-        let Some(previous) = self.registry.connection_of(&claim.client_id) else { return };
+        let releasing = || self.releasing.lock().iter().find(|other| other.client_id == claim.client_id).cloned();
+        let Some(previous) = self.registry.connection_of(&claim.client_id).or_else(releasing) else { return };
         if claim.bind_account && previous.account.username != claim.username {
             return;
         }
-        let (since, mut waited) = (Instant::now(), Duration::ZERO);
-        while waited < DEFERRAL_MAX && self.expedite_packets(&previous, waited >= BACKLOG_TIMEOUT) {
-            sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
-            waited = since.elapsed();
-        }
+        let finished = async {
+            if timeout(BACKLOG_TIMEOUT, self.wait_for_packets(&previous, false)).await.is_err() {
+                self.wait_for_packets(&previous, true).await;
+            }
+        };
+        let _ = Box::pin(timeout(DEFERRAL_MAX, finished)).await;
     }
 
     /// Spares the clients of a failed node the request and the second commit.
@@ -136,15 +150,26 @@ impl TakeoverCoordinator {
         if let Some(waits) = connection.as_ref().and_then(|connection| connection.lookup_waits.lock().take()) {
             waits.cancel();
         }
-        let needs_time = match connection {
-            Some(connection) => self.expedite_packets(&connection, discard_backlog),
-            None => self.may_be_releasing(client_id),
+        let is_leaving = || match &connection {
+            Some(connection) if self.registry.connection_of(client_id).is_some_and(|now| now.epoch == claim.epoch) => {
+                connection.waiting.has_disconnect()
+            }
+            _ => self.may_be_releasing(client_id),
         };
-        if needs_time {
-            return PeerReply::Unavailable;
-        }
-        let Some(routed) = self.unrouted.pending(Some(client_id)) else { return PeerReply::Flushed };
-        timeout(ROUTING_TIMEOUT, routed).await.map_or(PeerReply::Unavailable, |()| PeerReply::Flushed)
+        let flushed = async {
+            if let Some(connection) = &connection {
+                self.wait_for_packets(connection, discard_backlog).await;
+            }
+            if is_leaving() {
+                return PeerReply::Unavailable;
+            }
+            OptionFuture::from(self.unrouted.pending(Some(client_id))).await;
+            if let Some(connection) = connection.as_ref().filter(|_| !discard_backlog) {
+                connection.wait_for_late_commits().await;
+            }
+            PeerReply::Flushed
+        };
+        timeout(ROUTING_TIMEOUT, flushed).await.unwrap_or(PeerReply::Unavailable)
     }
 
     /// A claim without a connection is being released, unless it belongs to a CONNECT in progress. After a DISCONNECT,
@@ -155,13 +180,21 @@ impl TakeoverCoordinator {
         !is_connecting || last_end.is_some_and(|end| end.reason == DisconnectReason::Normal.name())
     }
 
-    /// Returns true if the connection still has waiting packets.
+    /// The caller sets the timeout.
+    async fn wait_for_packets(&self, connection: &Arc<Connection>, is_overdue: bool) {
+        let since = Instant::now();
+        while self.expedite_packets(connection, is_overdue) {
+            sleep(since.elapsed().clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
+        }
+    }
+
+    /// Returns true if the connection may still have waiting packets.
     fn expedite_packets(&self, connection: &Arc<Connection>, is_overdue: bool) -> bool {
-        if connection.waiting.is_empty() {
+        let is_read = connection.waiting.check_socket();
+        if is_read && connection.waiting.is_empty() {
             return false;
         }
         if is_overdue && connection.waiting.set_overdue() {
-            connection.signals.wake();
             // A DISCONNECT must be committed before the claim. Any other connection is left to the claim, but may now miss
             // a SUBACK, so it ends even if the new CONNECT fails.
             let grace = if connection.waiting.has_disconnect() { RETRY_DELAY_MAX } else { DEFERRAL_MAX };
@@ -171,6 +204,7 @@ impl TakeoverCoordinator {
                 connection.request_close(CloseReason::Takeover);
             });
         }
+        connection.signals.wake();
         true
     }
 }

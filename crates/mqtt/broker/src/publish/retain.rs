@@ -72,7 +72,7 @@ impl<O: Origin> RetainedPublish<O> {
                         biased;
                         result = self.require_commit(&mut commit, deadline) => result,
                         () = overdue => {
-                            self.publisher.retained.commit_in_background(commit);
+                            self.publisher.retained.commit_in_background(commit, self.from.connection());
                             stall.await;
                             return Ok(());
                         }
@@ -129,7 +129,7 @@ impl<O: Origin> RetainedPublish<O> {
                         biased;
                         _ = &mut commit => {}
                         _ = overdue => {
-                            self.publisher.retained.commit_in_background(commit);
+                            self.publisher.retained.commit_in_background(commit, self.from.connection());
                             stall.await;
                         }
                     }

@@ -126,8 +126,12 @@ impl Retained {
     }
 
     /// Keeps a submitted change queued, although its publisher no longer waits.
-    pub(crate) fn commit_in_background(&self, commit: RetainedCommit) {
-        self.late_commits.spawn(commit);
+    pub(crate) fn commit_in_background(&self, commit: RetainedCommit, from: Option<&Arc<Connection>>) {
+        let pending = from.map(|from| from.late_commits.get_or_init(TaskTracker::new).token());
+        self.late_commits.spawn(async move {
+            let _pending = pending;
+            commit.await
+        });
     }
 
     pub(crate) fn record_failure(&self, error: RetainError) -> PublishOutcome {

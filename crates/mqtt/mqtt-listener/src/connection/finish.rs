@@ -33,6 +33,12 @@ impl Engine {
     /// Sends the final packet, closes the socket, then releases the claim. The release comes first only if the client
     /// sent DISCONNECT. Outcomes of QoS 2 publishes that arrive later are stored for the client's next connection.
     pub(crate) async fn finish(mut self, ending: DisconnectPlan) {
+        if let Some(held) = &self.claim {
+            if ending.reason.is_client_initiated() {
+                held.record_waiting_disconnect();
+            }
+            held.connection().waiting.set_reading(false);
+        }
         let was_open = !self.outbound.io.is_closed();
         let is_waiting = self.pending_step.as_deref().is_some_and(PendingStep::is_delayed_publish)
             || self.throttled.as_ref().is_some_and(|throttled| throttled.receipt().is_some());

@@ -298,6 +298,7 @@ impl Engine {
                 if held.connection().with_session(|session| session.is_some_and(|session| session.expiry_s() == 0)) {
                     self.session.announce_transient_session();
                 }
+                held.connection().waiting.set_reading(true);
                 self.claim = Some(held);
                 self.connecting_client = None;
                 if is_closed_and_empty(&self.outbound.io) {

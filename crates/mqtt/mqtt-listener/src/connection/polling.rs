@@ -61,20 +61,26 @@ impl Engine {
     /// Handles all that is ready for a connection whose CONNECT was accepted, and then writes its packets together.
     pub(super) fn poll_batch(&mut self, delivery: &LocalDelivery, cx: &mut Context<'_>) -> Poll<Step> {
         self.outbound.gate.check_address();
-        let is_idle = loop {
+        let end = loop {
             let end = delivery.in_batch(|batch| self.handle_ready(batch, cx));
             self.outbound.flush();
             match end {
                 BatchEnd::Next(step) => return Poll::Ready(step),
                 BatchEnd::ReceivedEnough if self.has_last_packets() => {}
-                BatchEnd::ReceivedEnough | BatchEnd::SentEnough => break false,
-                BatchEnd::Idle => break true,
+                BatchEnd::ReceivedEnough | BatchEnd::SentEnough | BatchEnd::Idle => break end,
             }
         };
+        let is_idle = matches!(end, BatchEnd::Idle);
         self.outbound.update_memory_charge(delivery);
         if let Some(connection) = self.outbound.connection() {
             self.broker.publisher.record_waiting(connection, self.has_waiting_publish());
             connection.waiting.set_publishes(self.should_delay_close());
+            // Behind a full backlog, bytes may never be read.
+            connection.waiting.confirm_socket_check(|| {
+                !matches!(end, BatchEnd::ReceivedEnough)
+                    && (self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_blocked())
+                        || !self.outbound.gate.has_unread_bytes())
+            });
             if is_idle && self.deferred_acks.is_empty() {
                 connection.on_output_flushed();
             }

@@ -92,6 +92,10 @@ impl ReadAhead {
         self.deadlines.progress_at = now;
     }
 
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
     pub(crate) fn is_discarding(&self) -> bool {
         self.deadlines.discarding_since.is_some()
     }
@@ -132,8 +136,7 @@ impl Engine {
             (Some(step), _) if step.is_delayed_publish() => true,
             // A throttled client may never catch up.
             (_, Some(ahead)) => ahead.unprocessed_publishes() > 0 && !ahead.is_discarding() && self.throttled.is_none(),
-            (Some(_), None) => self.outbound.io.with_read_buf(|buf| !buf.is_empty()),
-            (None, None) => false,
+            (_, None) => self.behind_since.is_some() && self.outbound.io.with_read_buf(|buf| !buf.is_empty()),
         }
     }
 

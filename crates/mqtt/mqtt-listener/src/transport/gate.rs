@@ -82,6 +82,11 @@ impl Gate {
         self.socket.get()?.upgrade()
     }
 
+    /// Returns true if the kernel holds received bytes. For QUIC, that is unknown.
+    pub(crate) fn has_unread_bytes(&self) -> bool {
+        self.socket().is_some_and(|socket| rustix::io::ioctl_fionread((*socket).as_ref()).is_ok_and(|bytes| bytes > 0))
+    }
+
     pub(super) fn quic(&self) -> Option<&quinn::Connection> {
         self.migration.get().map(|check| &check.connection)
     }
