@@ -1,7 +1,10 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
 use crate::{connect::Connector, connection::Connection, metrics::Metrics, wills::reconnect::PreviousWills};
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, OptionFuture, select},
+};
 use rollcall_contracts::{
     ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant, wall_clock,
 };
@@ -15,7 +18,7 @@ use tokio::{runtime::Handle, time::timeout};
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How long those messages delay a DISCONNECT, or keep a session attached to its inbox.
 const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
-/// How long stalled retained commits delay a release. It outlasts an election, and ends before a takeover gives up.
+/// How long stalled retained commits delay a DISCONNECT. It outlasts an election.
 const LATE_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the release reason that discards the will of a CONNECT that is not accepted (MQTT-3.1.2-8). A delayed will
@@ -100,9 +103,10 @@ impl Connector {
         let (client_id, epoch) = (connection.client_id.clone(), connection.epoch);
         let routed = self.unrouted.pending(Some(&client_id)).filter(|_| !Mutant::ReleaseBeforeRouting.is_on());
         // A claim can be dropped after its runtime.
-        let Some(routed) = routed.filter(|_| Handle::try_current().is_ok()) else {
+        if (routed.is_none() && !connection.has_late_commits()) || Handle::try_current().is_err() {
             return self.store.release(client_id, epoch, reason);
-        };
+        }
+        let routed = OptionFuture::from(routed);
         if !reason.triggers_will() {
             // A further delay could let a quick reconnect publish the discarded will. Only the socket's close waits.
             let released = self.store.release(client_id, epoch, reason);
@@ -113,7 +117,7 @@ impl Connector {
         }
         let (store, connection) = (self.store.clone(), connection.clone());
         let task = self.unrouted.tasks.spawn(async move {
-            let _ = timeout(ROUTING_TIMEOUT, routed.then(|()| connection.wait_for_late_commits())).await;
+            let _ = timeout(ROUTING_TIMEOUT, routed.then(|_| connection.wait_for_late_commits())).await;
             store.release(client_id, epoch, reason).await
         });
         Box::pin(async move { task.await.unwrap_or(Err(ClaimError::Unavailable)) })
@@ -217,16 +221,22 @@ impl HeldClaim {
     /// Routes the messages that wait for lookups or commits. Call it before the release: a persistent session's QoS 2
     /// message needs the inbox to record its packet identifier, and after a DISCONNECT the next connection follows at once.
     pub async fn route_waiting_messages(&self, reason: DisconnectReason) {
-        let routed = self.connector.unrouted.pending(Some(&self.connection.client_id));
-        let must_wait = self.connection.session.has_inbox()
-            || (reason.is_client_initiated() && !Mutant::ReleaseBeforeRouting.is_on());
-        let Some(routed) = routed.filter(|_| must_wait) else { return };
-        if reason.is_client_initiated() {
+        let connection = &self.connection;
+        let is_disconnect = reason.is_client_initiated() && !Mutant::ReleaseBeforeRouting.is_on();
+        if is_disconnect {
             self.record_waiting_disconnect();
         }
-        cancel_lookup_waits(&self.connection);
-        let _ = Box::pin(timeout(DETACH_DELAY_MAX, routed)).await;
-        let _ = Box::pin(timeout(LATE_COMMIT_TIMEOUT, self.connection.wait_for_late_commits())).await;
+        let routed = self.connector.unrouted.pending(Some(&connection.client_id));
+        if let Some(routed) = routed.filter(|_| is_disconnect || connection.session.has_inbox()) {
+            cancel_lookup_waits(connection);
+            let _ = Box::pin(timeout(DETACH_DELAY_MAX, routed)).await;
+        }
+        if is_disconnect && connection.has_late_commits() {
+            // An overdue takeover requests a close, because the release must precede its claim.
+            let (committed, closing) =
+                (Box::pin(connection.wait_for_late_commits()), Box::pin(connection.close_requested()));
+            let _ = Box::pin(timeout(LATE_COMMIT_TIMEOUT, select(committed, closing))).await;
+        }
     }
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.

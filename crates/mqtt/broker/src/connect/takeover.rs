@@ -104,6 +104,8 @@ impl TakeoverCoordinator {
         if claim.bind_account && previous.account.username != claim.username {
             return;
         }
+        // A cancelled CONNECT may have left a confirmation behind.
+        previous.waiting.check_socket();
         let finished = async {
             if timeout(BACKLOG_TIMEOUT, self.wait_for_packets(&previous, false)).await.is_err() {
                 self.wait_for_packets(&previous, true).await;
@@ -194,7 +196,7 @@ impl TakeoverCoordinator {
         if is_read && connection.waiting.is_empty() {
             return false;
         }
-        if is_overdue && connection.waiting.set_overdue() {
+        if is_overdue && !connection.waiting.is_empty() && connection.waiting.set_overdue() {
             // A DISCONNECT must be committed before the claim. Any other connection is left to the claim, but may now miss
             // a SUBACK, so it ends even if the new CONNECT fails.
             let grace = if connection.waiting.has_disconnect() { RETRY_DELAY_MAX } else { DEFERRAL_MAX };

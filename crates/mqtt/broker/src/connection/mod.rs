@@ -247,6 +247,11 @@ impl Connection {
         self.signals.poll(cx)
     }
 
+    /// Waits for a close request. Only the connection's own task may call this.
+    pub async fn close_requested(&self) {
+        while !matches!(std::future::poll_fn(|cx| self.poll_signal(cx)).await, ConnectionSignal::Close(_)) {}
+    }
+
     /// The second half of [`Self::poll_next`].
     pub fn poll_outgoing(&self, cx: &mut Context<'_>, has_room: bool) -> Poll<Outgoing> {
         if let Some(call) = self.calls.get().and_then(|calls| calls.next_outgoing(self, cx.waker(), has_room)) {
@@ -341,6 +346,10 @@ impl Connection {
         } else {
             self.request_close(order);
         }
+    }
+
+    pub(crate) fn has_late_commits(&self) -> bool {
+        self.late_commits.get().is_some_and(|commits| !commits.is_empty())
     }
 
     /// A late commit could replace a retained message of the client's next connection. The caller sets the timeout.

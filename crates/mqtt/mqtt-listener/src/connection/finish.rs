@@ -10,7 +10,7 @@ use crate::{
     metrics::ConnectFailureCause,
     refused::{self, ConnectFailure},
 };
-use rollcall_broker::{Broker, Connection, ConnectionSignal, HeldClaim, PublishProgress};
+use rollcall_broker::{Broker, Connection, HeldClaim, PublishProgress};
 use rollcall_session::{DisconnectPacket, DisconnectPlan, PublishOutcome};
 use rollcall_types::DisconnectReason;
 use std::{
@@ -157,8 +157,7 @@ impl Engine {
             Poll::Ready(())
         });
         // A takeover or a kick waits for this connection.
-        let close_requested =
-            async { while !matches!(poll_fn(|cx| connection.poll_signal(cx)).await, ConnectionSignal::Close(_)) {} };
+        let close_requested = connection.close_requested();
         let stored = async {
             completed.await;
             held.flush_will_topic().await;
