@@ -37,6 +37,9 @@ impl Engine {
             if ending.reason.is_client_initiated() {
                 held.record_waiting_disconnect();
             }
+            if self.is_preparing_publish() {
+                held.connection().waiting.set_publishes(true);
+            }
             held.connection().waiting.set_reading(false);
         }
         let was_open = !self.outbound.io.is_closed();
@@ -73,7 +76,7 @@ impl Engine {
         self.outbound.gate.close();
         let will_waits = ending.triggers_will && !has_stalled;
         if will_waits && ending.reason.is_client_initiated() {
-            Box::pin(self.complete_publishes_before_will()).await;
+            Box::pin(self.complete_publishes()).await;
         }
         if ending.reason.is_client_initiated()
             && let Some(held) = self.claim.take()
@@ -97,7 +100,7 @@ impl Engine {
             }
         }
         if will_waits {
-            Box::pin(self.complete_publishes_before_will()).await;
+            Box::pin(self.complete_publishes()).await;
         }
         if let Some(held) = self.claim.take() {
             held.route_waiting_messages(ending.reason).await;
@@ -112,6 +115,9 @@ impl Engine {
                 report_late_outcomes(&broker, &connection, verdicts).await;
                 if let Some(PendingStep::Publish { receipt, steps, .. }) = first.map(|first| *first) {
                     let outcome = PublishProgress::Preparing(steps).outcome().await;
+                    if matches!(outcome, PublishOutcome::Failed | PublishOutcome::Unavailable { .. }) {
+                        broker.publisher.count_unprocessed(1);
+                    }
                     if let Some(receipt) = receipt {
                         broker.publisher.record_late_outcome(&connection, receipt, outcome);
                     }
@@ -130,9 +136,16 @@ impl Engine {
         }
     }
 
-    /// The will would overtake the publishes in flight, or make an inbox reject them as stale.
-    async fn complete_publishes_before_will(&mut self) {
-        let Some(held) = self.claim.as_ref().filter(|held| held.has_will()) else { return };
+    fn is_preparing_publish(&self) -> bool {
+        matches!(self.pending_step.as_deref(), Some(PendingStep::Publish { .. }))
+    }
+
+    /// The will would overtake the publishes in flight, or make an inbox reject them as stale. The release and the
+    /// client's next connection do the same to a publish that is not dispatched yet.
+    async fn complete_publishes(&mut self) {
+        let Some(held) = self.claim.as_ref().filter(|held| held.has_will() || self.is_preparing_publish()) else {
+            return;
+        };
         let connection = held.connection();
         self.closing.ignore_earlier();
         if !connection.has_lease() || connection.is_closing() {

@@ -46,14 +46,18 @@ pub(crate) enum StepResult {
     Dispatched(PublishProgress),
     SubscribeResults(Vec<SubscribeResult>),
     Committed(bool),
-    /// Ends a [`PendingStep::RetainedRead`] early.
-    ClientLeft,
+    /// Ends a [`PendingStep::RetainedRead`] early, because the client has left or a takeover is overdue.
+    WaitCancelled,
 }
 
 impl PendingStep {
     /// Returns true for a publish that has not reached the broker yet.
     pub(crate) fn is_delayed_publish(&self) -> bool {
         matches!(self, PendingStep::PreviousWill { .. } | PendingStep::RetainedRead { .. })
+    }
+
+    pub(crate) fn is_publish(&self) -> bool {
+        matches!(self, PendingStep::Publish { .. }) || self.is_delayed_publish()
     }
 
     pub(crate) fn changes_subscriptions(&self) -> bool {

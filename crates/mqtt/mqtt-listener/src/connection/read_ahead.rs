@@ -133,7 +133,7 @@ impl Engine {
     #[inline]
     pub(super) fn should_delay_close(&self) -> bool {
         match (self.pending_step.as_deref(), self.read_ahead.as_deref()) {
-            (Some(step), _) if step.is_delayed_publish() => true,
+            (Some(step), _) if step.is_publish() => true,
             // A throttled client may never catch up.
             (_, Some(ahead)) => ahead.unprocessed_publishes() > 0 && !ahead.is_discarding() && self.throttled.is_none(),
             (_, None) => self.behind_since.is_some() && self.outbound.io.with_read_buf(|buf| !buf.is_empty()),
@@ -151,7 +151,7 @@ impl Engine {
     /// A publish that waits for a read is still dispatched before the connection ends.
     fn wakeup_for_close(&self) -> Wakeup {
         match self.awaits_retained_read() {
-            true => Wakeup::PendingStep(StepResult::ClientLeft),
+            true => Wakeup::PendingStep(StepResult::WaitCancelled),
             false => Wakeup::Event(Event::ConnectionLost),
         }
     }
@@ -193,7 +193,7 @@ impl Engine {
             deadlines.is_orderly = self.throttled.is_none() && (backlog.has_disconnect() || blocked.is_some());
         }
         if awaits_read && (is_overdue || deadlines.left_at.is_some()) {
-            return Poll::Ready(Wakeup::PendingStep(StepResult::ClientLeft));
+            return Poll::Ready(Wakeup::PendingStep(StepResult::WaitCancelled));
         }
         let is_discarding = deadlines.discarding_since.is_some();
         let action = match deadlines.action(blocked.is_some(), now) {

@@ -137,9 +137,8 @@ impl Engine {
     }
 
     pub(super) fn has_waiting_publish(&self) -> bool {
-        let step = self.pending_step.as_deref();
         !self.pending_outcomes.is_empty()
-            || step.is_some_and(|step| matches!(step, PendingStep::Publish { .. }) || step.is_delayed_publish())
+            || self.pending_step.as_deref().is_some_and(PendingStep::is_publish)
             || self.throttled.as_ref().is_some_and(|throttled| throttled.receipt().is_some())
             || self.read_ahead.as_ref().is_some_and(|ahead| ahead.unprocessed_publishes() > 0)
     }
@@ -248,7 +247,7 @@ impl Engine {
                     ahead.record_progress(self.broker.lease.now());
                 }
                 match result {
-                    StepResult::ClientLeft => self.publish_now(&message, receipt),
+                    StepResult::WaitCancelled => self.publish_now(&message, receipt),
                     _ => self.publish(&message, receipt),
                 }
             }
@@ -263,7 +262,7 @@ impl Engine {
             (PendingStep::PathChange { packet_id, filters, user, .. }, _) => self.unsubscribe(packet_id, filters, user),
             (_, StepResult::Committed(_)) => Some(Event::Close(CloseReason::NodeLost)),
             // This case cannot occur, because the type of a result always matches the pending operation.
-            (_, StepResult::SubscribeResults(_) | StepResult::Dispatched(_) | StepResult::ClientLeft) => None,
+            (_, StepResult::SubscribeResults(_) | StepResult::Dispatched(_) | StepResult::WaitCancelled) => None,
         }
     }
 }
