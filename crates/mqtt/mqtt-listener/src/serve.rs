@@ -7,6 +7,7 @@ use crate::{
     metrics::{ConnectFailureCause, CountedConnection},
     refused::{self, ConnectFailure},
     transport::{
+        connect_timeout::ConnectTimeout,
         gate::{Gate, TlsHello},
         handshake_queue::{HandshakeQueue, PERMIT_DURATION},
         layers::{self, MqttStream},
@@ -21,7 +22,6 @@ use std::{
     net::{SocketAddr, TcpStream},
     pin::Pin,
     rc::Rc,
-    time::Duration,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -62,16 +62,11 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
     });
     let is_quic = connection.is_quic();
     let dispatch_permit = is_quic.then_some(dispatch_permit);
-    let limit = match shared.limits.connect_timeout_ms {
-        0 => Duration::MAX,
-        limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease.now().since(accepted_at))),
-    };
+    let timeout = ConnectTimeout::new(shared.limits.connect_timeout_ms, accepted_at, shared.broker.lease.now());
     let has_filters = matches!(connection, Accepted::Tcp(_, transport) if transport != Transport::Tcp);
-    // Unlike an addition, this cannot overflow.
-    let deadline = tokio::time::sleep(limit).deadline();
     let layers: Pin<Box<dyn Future<Output = _>>> = match connection {
         Accepted::Tcp(tcp, transport) => {
-            Box::pin(layers::open(tcp, peer, transport, deadline, &shared, &handshakes, gate.clone()))
+            Box::pin(layers::open(tcp, peer, transport, &timeout, &shared, &handshakes, gate.clone()))
         }
         Accepted::Quic(incoming) => Box::pin(quic::open(*incoming, peer, &shared, gate.clone())),
     };
@@ -85,12 +80,12 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
     let result = tokio::select! {
         biased;
         () = closing.wait() => Err(not(ConnectFailureCause::Closing)),
-        result = tokio::time::timeout_at(deadline, layers) => result.unwrap_or_else(|_| Err(not(ConnectFailureCause::ConnectTimeout))),
+        result = timeout.run(layers) => result.unwrap_or_else(|| Err(not(ConnectFailureCause::ConnectTimeout))),
         () = evicted => Err(not(ConnectFailureCause::Evicted)),
     };
     socket.end_client_wait();
     let MqttStream { io, closed, peer } = match result {
-        Ok(accepted_at) => accepted_at,
+        Ok(stream) => stream,
         Err(ConnectFailure { cause, address, .. })
             if gate.hello.get() == TlsHello::Queued && cause != ConnectFailureCause::Closing =>
         {
@@ -105,7 +100,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
     let engine = Engine::new(Dependencies {
         outbound: Outbound::new(io, wire, gate, has_filters, is_quic),
         closed,
-        session: Connection::new(shared.limits, rand::random(), accepted_at),
+        session: Connection::new(shared.limits, rand::random(), timeout.started_at()),
         socket,
         closing,
         peer,

@@ -6,6 +6,7 @@ use crate::{
     metrics::ConnectFailureCause,
     refused::ConnectFailure,
     transport::{
+        connect_timeout::ConnectTimeout,
         gate::{Gate, SocketClosed, TlsHello},
         handshake_queue::{HandshakeQueue, PERMIT_DURATION, Permit},
         proxy_header::{self, HeaderError, ProxyHeader},
@@ -22,7 +23,7 @@ use std::{net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 use tokio::{
     io::Interest,
     net::TcpStream,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep},
 };
 
 /// How long a TLS alert or an HTTP error response may take to flush.
@@ -41,13 +42,13 @@ pub(crate) struct MqttStream {
     pub(crate) peer: Peer,
 }
 
-/// Sets up the PROXY protocol, TLS and WebSocket layers that the socket needs. The deadline is enforced only for
+/// Sets up the PROXY protocol, TLS and WebSocket layers that the socket needs. The timeout is enforced only for
 /// the TLS handshake, so the caller must also apply it to the whole call.
 pub(crate) async fn open(
     tcp: std::net::TcpStream,
     address: SocketAddr,
     transport: Transport,
-    deadline: Instant,
+    timeout: &ConnectTimeout,
     shared: &ListenerContext,
     handshakes: &HandshakeQueue,
     gate: Rc<Gate>,
@@ -69,12 +70,14 @@ pub(crate) async fn open(
     }
     let mut permit = None;
     if transport.is_secure() {
-        let timed_out = |_| ConnectFailure {
+        let timed_out = || ConnectFailure {
             detail: TLS_TIMEOUT_DETAIL.to_owned(),
             ..not(ConnectFailureCause::ConnectTimeout, peer.address)
         };
-        let queued = timeout_at(deadline, queue_hello(&tcp, shared, handshakes, &gate)).await.map_err(timed_out)?;
+        let queued = timeout.run(queue_hello(&tcp, shared, handshakes, &gate)).await.ok_or_else(timed_out)?;
         permit = Some(queued.ok_or(not(ConnectFailureCause::PeerGone, peer.address))?);
+        // With only the rest of its time, a slow client would be closed after the node has paid for the signature.
+        timeout.restart(shared.broker.lease.now());
     }
     let (stream, mut closed) = GatedTcp::new(tcp, gate.clone());
     let io = Io::new(stream, shared.io.clone());
@@ -88,7 +91,7 @@ pub(crate) async fn open(
             ..not(ConnectFailureCause::Tls, peer.address)
         }
     })?;
-    let admitted = with_permit(permit, handshake_with_timeout(&io, deadline)).await.and_then(|()| {
+    let admitted = with_permit(permit, handshake_with_timeout(&io, timeout)).await.and_then(|()| {
         let session = io.filter().session();
         let admitted = certificates.admit(session.server_name(), session.peer_certificates());
         admitted.map_err(|refused| (ConnectFailureCause::Tls, refused.to_string()))
@@ -169,16 +172,16 @@ async fn with_permit<T>(permit: Option<Permit<'_>>, handshake: impl Future<Outpu
 
 async fn handshake_with_timeout<F: Filter>(
     io: &Io<Layer<TlsFilter, F>>,
-    deadline: Instant,
+    timeout: &ConnectTimeout,
 ) -> Result<(), (ConnectFailureCause, String)> {
-    match timeout_at(deadline, tls::handshake(io)).await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(HandshakeError::ClosedBeforeHello)) => Err((ConnectFailureCause::PeerGone, String::new())),
-        Ok(Err(HandshakeError::ClosedAfterHello)) => Err((ConnectFailureCause::HandshakeAbandoned, String::new())),
-        Ok(Err(HandshakeError::Failed(error))) => {
+    match timeout.run(tls::handshake(io)).await {
+        Some(Ok(())) => Ok(()),
+        Some(Err(HandshakeError::ClosedBeforeHello)) => Err((ConnectFailureCause::PeerGone, String::new())),
+        Some(Err(HandshakeError::ClosedAfterHello)) => Err((ConnectFailureCause::HandshakeAbandoned, String::new())),
+        Some(Err(HandshakeError::Failed(error))) => {
             Err((ConnectFailureCause::Tls, format!("the TLS handshake failed: {}", explain_handshake_error(&error))))
         }
-        Err(_) => Err((ConnectFailureCause::ConnectTimeout, TLS_TIMEOUT_DETAIL.to_owned())),
+        None => Err((ConnectFailureCause::ConnectTimeout, TLS_TIMEOUT_DETAIL.to_owned())),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The transport layers below MQTT: TCP socket, PROXY protocol header, TLS, WebSocket and QUIC.
 
 pub(crate) mod accept;
+pub(crate) mod connect_timeout;
 pub(crate) mod gate;
 pub(crate) mod handshake_queue;
 pub(crate) mod layers;
