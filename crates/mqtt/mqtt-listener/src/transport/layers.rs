@@ -74,10 +74,8 @@ pub(crate) async fn open(
             detail: TLS_TIMEOUT_DETAIL.to_owned(),
             ..not(ConnectFailureCause::ConnectTimeout, peer.address)
         };
-        let queued = timeout.run(queue_hello(&tcp, shared, handshakes, &gate)).await.ok_or_else(timed_out)?;
+        let queued = timeout.run(queue_hello(&tcp, shared, handshakes, &gate, timeout)).await.ok_or_else(timed_out)?;
         permit = Some(queued.ok_or(not(ConnectFailureCause::PeerGone, peer.address))?);
-        // With only the rest of its time, a slow client would be closed after the node has paid for the signature.
-        timeout.restart(shared.broker.lease.now());
     }
     let (stream, mut closed) = GatedTcp::new(tcp, gate.clone());
     let io = Io::new(stream, shared.io.clone());
@@ -143,6 +141,7 @@ async fn queue_hello<'a>(
     shared: &ListenerContext,
     handshakes: &'a HandshakeQueue,
     gate: &Gate,
+    timeout: &ConnectTimeout,
 ) -> Option<Permit<'a>> {
     tcp.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
     gate.hello.set(TlsHello::Queued);
@@ -152,6 +151,8 @@ async fn queue_hello<'a>(
     }
     // This comes first, because evictions during the backpressure could otherwise stop all handshakes.
     gate.hello.set(TlsHello::Admitted);
+    // With only the rest of its time, a slow client would be closed after the node has paid for the signature.
+    timeout.restart(shared.broker.lease.now());
     let backpressure = shared.broker.overload.connect_delay() / BACKPRESSURE_DIVISOR;
     if backpressure > PERMIT_DURATION {
         sleep(backpressure).await;

@@ -260,6 +260,17 @@ async fn a_tls_handshake_counts_as_pending_and_has_the_connect_timeout() {
 }
 
 #[tokio::test]
+async fn a_late_tls_handshake_has_the_whole_connect_timeout() {
+    let secured = secured(Limits { connect_timeout_ms: 2_000, ..Limits::default() }).await;
+    let mut late = Raw::open(secured.mqtts()).await;
+    assert!(tokio::time::timeout(Duration::from_millis(500), late.0.read_u8()).await.is_err());
+    let start = tokio::time::Instant::now();
+    late.send(&HELLO_OF_OLD_CIPHERS[..10]).await;
+    late.closed().await;
+    assert!(start.elapsed() >= Duration::from_secs(2));
+}
+
+#[tokio::test]
 async fn a_rejected_tls_handshake_reports_the_reason() {
     let secured = secured(Limits::default()).await;
     for address in [secured.mqtts(), secured.wss()] {
