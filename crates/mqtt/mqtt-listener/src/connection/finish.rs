@@ -114,10 +114,12 @@ impl Engine {
                 drop(self);
                 report_late_outcomes(&broker, &connection, verdicts).await;
                 if let Some(PendingStep::Publish { receipt, steps, .. }) = first.map(|first| *first) {
-                    let outcome = PublishProgress::Preparing(steps).outcome().await;
-                    if matches!(outcome, PublishOutcome::Failed | PublishOutcome::Unavailable { .. }) {
-                        broker.publisher.count_unprocessed(1);
+                    let mut progress = PublishProgress::Preparing(steps);
+                    while let PublishProgress::Preparing(next) = progress {
+                        progress = next.await;
                     }
+                    count_if_dropped(&broker, &progress);
+                    let outcome = progress.outcome().await;
                     if let Some(receipt) = receipt {
                         broker.publisher.record_late_outcome(&connection, receipt, outcome);
                     }
@@ -156,6 +158,7 @@ impl Engine {
                 match ready!(Pin::new(&mut *steps).poll(cx)) {
                     PublishProgress::Preparing(next) => *steps = next,
                     dispatched => {
+                        count_if_dropped(&self.broker, &dispatched);
                         if let Some(receipt) = *receipt {
                             self.pending_outcomes.enqueue(receipt, dispatched);
                         }
@@ -163,7 +166,7 @@ impl Engine {
                     }
                 }
             }
-            while !self.pending_outcomes.is_empty() {
+            while held.has_will() && !self.pending_outcomes.is_empty() {
                 let (receipt, outcome) = ready!(self.pending_outcomes.poll_next(cx));
                 self.broker.publisher.record_late_outcome(connection, receipt, outcome);
             }
@@ -203,6 +206,17 @@ impl Engine {
                 _ = timeout(RELEASE_TIMEOUT, released) => {}
             }
         }
+    }
+}
+
+/// A client that has left does not learn that its publish failed.
+fn count_if_dropped(broker: &Broker, prepared: &PublishProgress) {
+    use PublishOutcome::{Failed, QueueFull, SpoolFull, Unavailable};
+    if let PublishProgress::Complete(
+        Failed | SpoolFull | QueueFull { may_have_happened: false } | Unavailable { may_have_happened: false },
+    ) = prepared
+    {
+        broker.publisher.count_unprocessed(1);
     }
 }
 

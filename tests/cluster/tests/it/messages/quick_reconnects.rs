@@ -71,3 +71,17 @@ fn a_retained_message_of_the_previous_connection_does_not_replace_a_newer_one() 
     let states = retained(cluster, 2, "late", DEVICES);
     assert_eq!(states.values().filter(|state| *state == b"new").count(), DEVICES);
 }
+
+#[test]
+fn a_reconnect_loses_no_retained_qos_2_message_that_waits_for_its_commit() {
+    let cluster = &Cluster::start(Options::alone("races retained commits against reconnects"));
+    let mut watcher = cluster.connect(0, "watcher");
+    watcher.subscribe("state/+").unwrap();
+    for device in 0..DEVICES {
+        let login = persistent(Version::V311, &format!("plug-{device}"));
+        let mut old = arrive(cluster, 0, &login).0;
+        old.send(format!("\x35\x0C\x00\x07state/{device}\x00\x01x").as_bytes()).unwrap();
+        arrive(cluster, leave(&mut old, device), &login);
+        assert_eq!(next_message(&mut watcher, TIMEOUT).topic, format!("state/{device}"));
+    }
+}
