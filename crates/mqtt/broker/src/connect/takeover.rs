@@ -22,8 +22,9 @@ use rollcall_types::{ClientId, DisconnectReason, Owner};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long an owner that does not respond delays a CONNECT.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long an owner that does not respond delays a CONNECT. It equals the mesh's keepalive timeout, because an owner
+/// that is only busy would otherwise drop the packets that it has read.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Claims then do not wait for that owner for this long, nor while it stays unreachable.
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(1);
 /// How long the owner waits for routing before it replies that it needs more time.
@@ -73,14 +74,18 @@ impl TakeoverCoordinator {
         self.wait_for_local_connection(&first).await;
         let mut result = self.store.claim_or_defer(first, self.exempt_owners()).await;
         let since = Instant::now();
+        let mut is_overdue = false;
         while let Err(ClaimError::Deferred(holder)) = result {
             let waited = since.elapsed();
             let must_wait = match holder {
-                _ if waited >= DEFERRAL_MAX => false,
-                Some(claim) => Box::pin(self.owner_needs_time(client_id, claim, waited >= BACKLOG_TIMEOUT)).await,
-                None => true,
+                // Even if an election has used up the time, the owner must learn that its packets are overdue.
+                Some(claim) if waited < DEFERRAL_MAX || !is_overdue => {
+                    is_overdue = waited >= BACKLOG_TIMEOUT;
+                    Box::pin(self.owner_needs_time(client_id, claim, is_overdue)).await
+                }
+                _ => true,
             };
-            if !must_wait {
+            if !must_wait || waited >= DEFERRAL_MAX {
                 return self.store.claim(details()).await;
             }
             sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
