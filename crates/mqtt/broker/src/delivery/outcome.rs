@@ -76,20 +76,23 @@ impl fmt::Debug for PreDispatchFuture {
 }
 
 impl PublishProgress {
+    /// Waits until the state is [`PublishProgress::Complete`] or [`PublishProgress::Pending`].
+    pub async fn dispatched(mut self) -> PublishProgress {
+        while let PublishProgress::Preparing(step) = self {
+            self = step.await;
+        }
+        self
+    }
+
     /// Calls `next` with [`PublishProgress::Complete`] or [`PublishProgress::Pending`] once the message is dispatched.
     pub(crate) fn after_dispatch(
-        mut self,
+        self,
         next: impl FnOnce(PublishProgress) -> PublishProgress + Send + 'static,
     ) -> PublishProgress {
         if !matches!(self, PublishProgress::Preparing(_)) {
             return next(self);
         }
-        PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
-            while let PublishProgress::Preparing(first) = self {
-                self = first.await;
-            }
-            next(self)
-        })))
+        PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move { next(self.dispatched().await) })))
     }
 
     /// Makes the publish succeed only if `others`, the delivery to further recipients, also succeeds. It is unmatched

@@ -418,14 +418,11 @@ impl Publisher {
     /// Combines the outcome of a point-to-point delivery with the outcome of routing the same message to subscribers.
     async fn merge_direct_result(
         &self,
-        mut spread: PublishProgress,
+        spread: PublishProgress,
         reached: bool,
         eased: Option<BackpressureWait>,
     ) -> PublishProgress {
-        while let PublishProgress::Preparing(first) = spread {
-            spread = first.await;
-        }
-        match (spread, eased) {
+        match (spread.dispatched().await, eased) {
             (PublishProgress::Complete(PublishOutcome::Accepted { matched }), None) if reached || matched => {
                 PublishProgress::Complete(PublishOutcome::Accepted { matched: true })
             }

@@ -171,9 +171,7 @@ impl Republisher {
         self.publisher.metrics.record_received(&message);
         let origin = SourceOrigin { republished: Some(republished), ..self.origin.clone() };
         let mut progress = self.publisher.continue_with(&origin, Some(planned), (id, &message), true);
-        while let PublishProgress::Preparing(step) = progress {
-            progress = step.await;
-        }
+        progress = progress.dispatched().await;
         (progress, routed)
     }
 

@@ -109,9 +109,7 @@ impl<O: Origin> Unrouted<O> {
                 Ok(locations) => self.route(Turn { locations, is_queued: true }).await,
                 Err(outcome) => PublishProgress::Complete(outcome),
             };
-            while let PublishProgress::Preparing(step) = progress {
-                progress = step.await;
-            }
+            progress = progress.dispatched().await;
             let _ = dispatched.send(progress);
         });
         let deliveries = Box::pin(async move {

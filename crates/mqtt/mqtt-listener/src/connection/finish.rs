@@ -74,8 +74,8 @@ impl Engine {
             (_, denial) => denial,
         };
         self.outbound.gate.close();
-        let will_waits = ending.triggers_will && !has_stalled;
-        if will_waits && ending.reason.is_client_initiated() {
+        let completes_publishes = ending.triggers_will && !has_stalled;
+        if completes_publishes && ending.reason.is_client_initiated() {
             Box::pin(self.complete_publishes()).await;
         }
         if ending.reason.is_client_initiated()
@@ -99,7 +99,7 @@ impl Engine {
                 tracing::error!("a socket did not close");
             }
         }
-        if will_waits {
+        if completes_publishes {
             Box::pin(self.complete_publishes()).await;
         }
         if let Some(held) = self.claim.take() {
@@ -114,10 +114,7 @@ impl Engine {
                 drop(self);
                 report_late_outcomes(&broker, &connection, verdicts).await;
                 if let Some(PendingStep::Publish { receipt, steps, .. }) = first.map(|first| *first) {
-                    let mut progress = PublishProgress::Preparing(steps);
-                    while let PublishProgress::Preparing(next) = progress {
-                        progress = next.await;
-                    }
+                    let progress = PublishProgress::Preparing(steps).dispatched().await;
                     count_if_dropped(&broker, &progress);
                     let outcome = progress.outcome().await;
                     if let Some(receipt) = receipt {
