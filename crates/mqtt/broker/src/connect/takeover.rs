@@ -22,16 +22,16 @@ use rollcall_types::{ClientId, DisconnectReason, Owner};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long an owner that does not respond delays a CONNECT. It equals the mesh's keepalive timeout, because an owner
-/// that is only busy would otherwise drop the packets that it has read.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an owner that does not respond delays a CONNECT. An owner that is only busy must respond in time, or it
+/// drops the packets that it has read.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Claims then do not wait for that owner for this long, nor while it stays unreachable.
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(1);
 /// How long the owner waits for routing before it replies that it needs more time.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(100);
 /// After this long, waiting packets are overdue: those that cannot be processed at once are discarded.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an owner that responds delays a CONNECT. It outlasts a release that was sent to a failed leader.
+/// How long an owner may keep asking for more time. It outlasts a release that was sent to a failed leader.
 const DEFERRAL_MAX: Duration = Duration::from_secs(3);
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
@@ -83,9 +83,9 @@ impl TakeoverCoordinator {
                     is_overdue = waited >= BACKLOG_TIMEOUT;
                     Box::pin(self.owner_needs_time(client_id, claim, is_overdue)).await
                 }
-                _ => true,
+                _ => waited < DEFERRAL_MAX,
             };
-            if !must_wait || waited >= DEFERRAL_MAX {
+            if !must_wait {
                 return self.store.claim(details()).await;
             }
             sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;

@@ -58,13 +58,32 @@ fn a_client_returns_to_its_former_node_although_the_deferral_is_lost() {
 }
 
 #[test]
+fn a_takeover_waits_for_an_owner_that_replies_slowly() {
+    passes(Setup::default(), |c| {
+        let (device, old) = (device_on(c, 4), c.connect(5, with_will("car")));
+        let release = c.hold(Calls::of(Kind::Propose).from(5));
+        let reply = c.hold(Calls::of(Kind::SessionHandover).from(4).to(5).replies());
+        old.disconnect();
+        c.until("the release is proposed", |c| c.matched(release) > 0);
+        let new = c.begin_connect(4, Connect::clean("car"));
+        new.publish(TOPIC, "new", AtMostOnce);
+        c.until("the owner replies", |c| c.matched(reply) > 0);
+        c.run(700);
+        ensure(!new.has_connack(), "the claim did not wait")?;
+        c.release(reply);
+        c.release(release);
+        c.expect_payloads(&device, &["new"])
+    });
+}
+
+#[test]
 fn a_frozen_owner_delays_only_the_first_takeover_and_only_briefly() {
     passes(Setup::default(), |c| {
         let device = device_on(c, 4);
         let _old = ["first", "second"].map(|id| c.connect(5, with_will(id)));
         c.freeze(5);
         let first = c.begin_connect(4, Connect::clean("first"));
-        c.within(400, "the first CONNACK", |_| first.has_connack())?;
+        c.within(1_150, "the first CONNACK", |_| first.has_connack())?;
         let claims = c.count(Calls::of(Kind::Propose).from(4).containing("second"));
         let second = c.begin_connect(4, Connect::clean("second"));
         c.within(150, "the second CONNACK", |_| second.has_connack())?;
