@@ -170,9 +170,8 @@ impl Republisher {
         routed.uncommitted = id_of_copies.map(|_| republished.clone());
         self.publisher.metrics.record_received(&message);
         let origin = SourceOrigin { republished: Some(republished), ..self.origin.clone() };
-        let mut progress = self.publisher.continue_with(&origin, Some(planned), (id, &message), true);
-        progress = progress.dispatched().await;
-        (progress, routed)
+        let progress = self.publisher.continue_with(&origin, Some(planned), (id, &message), true);
+        (progress.dispatched().await, routed)
     }
 
     /// Finishes a message whose dispatch has succeeded. If it needs a commit, it is at once proposed to its sink's `group`.

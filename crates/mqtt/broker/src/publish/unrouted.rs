@@ -105,12 +105,11 @@ impl<O: Origin> Unrouted<O> {
             if self.follows_abandoned_message() {
                 return;
             }
-            let mut progress = match ready {
+            let progress = match ready {
                 Ok(locations) => self.route(Turn { locations, is_queued: true }).await,
                 Err(outcome) => PublishProgress::Complete(outcome),
             };
-            progress = progress.dispatched().await;
-            let _ = dispatched.send(progress);
+            let _ = dispatched.send(progress.dispatched().await);
         });
         let deliveries = Box::pin(async move {
             match progress.await.map_err(|_| PublishOutcome::Failed)?.outcome().await {
