@@ -10,7 +10,9 @@ use std::{
 };
 use tokio::{sync::oneshot, time::Instant};
 
-const HANDSHAKES_STARTING_MAX: usize = 4;
+/// With more, handshakes fill the worker's local task queue. Tasks that other threads wake then starve, new sockets wait
+/// in the kernel, and their clients time out just after the signature.
+const HANDSHAKES_STARTING_MAX: usize = 2;
 /// How long a handshake keeps its permit. The timer fires only after the worker has polled its sockets, and thus
 /// answered the hello.
 pub(crate) const PERMIT_DURATION: Duration = Duration::from_millis(1);

@@ -30,7 +30,7 @@ use tokio::{
 const REJECTION_FLUSH_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A TLS handshake waits for the delay of the CONNECT queue divided by this. Signatures then slow down to the rate at
 /// which CONNECTs complete, but never stop for the clients of other listeners.
-const BACKPRESSURE_DIVISOR: u32 = 8;
+const BACKPRESSURE_DIVISOR: u32 = 16;
 /// A client that has closed after waiting this long has given up. An earlier close gets the handshake's own diagnosis.
 const ABANDONED_WAIT_MIN: Duration = Duration::from_millis(500);
 const TLS_TIMEOUT_DETAIL: &str = "the TLS handshake timed out";
