@@ -97,7 +97,7 @@ pub use messages::publish::{
     PendingAcks, UnservedGroup,
 };
 pub use messages::retained_store::{
-    RetainError, RetainedCommit, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore,
+    RetainError, RetainedCommit, RetainedPage, RetainedPosition, RetainedPublisher, RetainedReadError, RetainedStore,
 };
 pub use messages::routes::{InboxRouteProgress, InboxRouteSink, RouteAnnouncer, RoutePropagation};
 pub use messages::routing_report::{BROADCAST_EXAMPLES_MAX, BroadcastSubscriptions, RoutingCounts, RoutingReport};
@@ -127,7 +127,9 @@ pub use rollcall_inbox::{
     FoundSubscription, PersistentSession, SessionSearch, SessionSort, SubscriptionSearch, SubscriptionSort,
 };
 pub use rollcall_inbox::{Loss, LossReason, LossSubject};
-pub use rollcall_retained::{ListedMessage, RetainedCursor, RetainedListing, RetainedOrigin, TopicSelection};
+pub use rollcall_retained::{
+    ListedMessage, RetainedCursor, RetainedListing, RetainedOrigin, TopicSelection, WritePosition,
+};
 pub use rollcall_routing::{ConditionCheck, filter_matches};
 pub use scale_out::ScaleOut;
 pub use statistics::{ClusterStatistics, FleetHistory, FleetSample, Load, Statistics, StatisticsQuery};

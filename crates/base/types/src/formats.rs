@@ -93,3 +93,5 @@ pub const RETAINED_WILL_FLUSHES: u8 = 9;
 pub const AUDITED_BATCH_NAMES: u8 = 9;
 /// Every takeover from another node is deferred.
 pub const DEFERRAL_WITHOUT_WILL: u8 = 9;
+/// A partition orders a client's retained writes by the epochs of its connections.
+pub const RETAINED_WRITE_ORDER: u8 = 9;

@@ -15,12 +15,13 @@ use crate::{
 use openraft::entry::RaftEntry as _;
 use rollcall_presence::PartitionCommand;
 use rollcall_retained::{
-    RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal,
+    RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal, WritePosition,
 };
 use rollcall_storage::{Entry, EntryPayload};
 use rollcall_test_stored_bytes::{hex, stored_in};
 use rollcall_types::{
-    BackupId, ClusterTime, Incarnation, LogIndex, Message, MessageProperties, NodeId, PartitionId, QoS, RetainedVersion,
+    BackupId, ClusterTime, Epoch, Incarnation, LogIndex, Message, MessageProperties, NodeId, PartitionId, QoS,
+    RetainedVersion,
 };
 
 fn retained_message(topic: &str, expiry_s: Option<u32>) -> RetainedOperation {
@@ -157,18 +158,34 @@ fn the_versions_of_topics_are_stored_in_format_8_and_survive_a_snapshot() {
         delayed("cleared"),
         delayed("unchanged"),
     ];
+    let outcomes = round_trip(8, "retained-versions", operations);
+    assert_eq!(outcomes[3..], [RetainedOutcome::Outdated, RetainedOutcome::Stored]);
+}
+
+#[test]
+fn the_order_of_writes_is_stored_in_format_9_and_survives_a_snapshot() {
+    let (topic, properties) = ("a".to_owned(), MessageProperties::default());
+    let message = Message { topic, payload: vec![1], qos: QoS::AtLeastOnce, retain: true, properties };
+    let positions = [WritePosition::of_will(Epoch(7)), WritePosition::of_publish(Epoch(7))];
+    let operations = positions.map(|position| RetainedOperation::ordered(&message, "car", position));
+    let outcomes = round_trip(9, "retained-write-order", operations.into());
+    assert_eq!(outcomes, [RetainedOutcome::Stored, RetainedOutcome::Outdated]);
+}
+
+/// Applies the operations, and compares their entry and the resulting snapshot with the stored bytes.
+fn round_trip(format: u8, name: &str, operations: Vec<RetainedOperation>) -> Vec<RetainedOutcome> {
     let batches = vec![RetainedBatch { operations, ..retained_batch(1) }];
     let retained = RetainedCommand { limits: RetainedLimits::default(), batches };
     let presence = PartitionCommand { at: ClusterTime(1000), batches: Vec::new(), housekeeping: Vec::new() };
     let entry = PartitionEntry { presence, retained, restore: None, identities: None, fleets: None };
     let mut state = Partition::new(PartitionId(3), LIMITS);
-    let outcome = state.apply(LogIndex(1), entry.clone());
-    assert_eq!(outcome.retained[0][3..], [RetainedOutcome::Outdated, RetainedOutcome::Stored]);
+    let mut outcome = state.apply(LogIndex(1), entry.clone());
     let written = [("an entry", entry.encode().unwrap()), ("its state", ReplicatedState::encode(&state).unwrap())];
-    let stored = stored_in(8, "retained-versions", &written);
-    assert_eq!((stored[0][0], stored[1][0]), (8, 8));
+    let stored = stored_in(format, name, &written);
+    assert_eq!((stored[0][0], stored[1][0]), (format, format));
     assert_eq!(Partition::decode_command(&stored[0]).unwrap(), entry);
     assert_eq!(Partition::decode(&stored[1]).unwrap().retained, state.retained);
+    outcome.retained.remove(0)
 }
 
 #[test]

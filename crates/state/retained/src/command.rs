@@ -1,8 +1,8 @@
 //! The replicated commands for retained messages, and their outcomes. These types are stored on disk: add variants and
 //! fields only at the end, and only with a new format version.
 
-use crate::RetainedOrigin;
-use rollcall_types::{Message, Owner, RetainedVersion};
+use crate::{RetainedOrigin, WritePosition, WriterKey};
+use rollcall_types::{Message, MessageProperties, Owner, RetainedVersion, formats};
 use serde::{Deserialize, Serialize};
 
 /// The changes to retained messages in one log entry, as batches from any number of nodes.
@@ -14,11 +14,16 @@ pub struct RetainedCommand {
 }
 
 impl RetainedCommand {
-    /// Returns true if the command needs [`rollcall_types::formats::RETAINED_VERSIONS`].
+    /// Returns the format that the command needs, or `None` if every format can represent it.
     #[must_use]
-    pub fn uses_versions(&self) -> bool {
-        let mut operations = self.batches.iter().flat_map(|batch| &batch.operations);
-        operations.any(|operation| !matches!(operation, RetainedOperation::Store(_) | RetainedOperation::Clear { .. }))
+    pub fn format_version(&self) -> Option<u8> {
+        let operations = self.batches.iter().flat_map(|batch| &batch.operations);
+        let needed = operations.filter_map(|operation| match operation {
+            RetainedOperation::Store(_) | RetainedOperation::Clear { .. } => None,
+            RetainedOperation::StoreOrdered(..) => Some(formats::RETAINED_WRITE_ORDER),
+            _ => Some(formats::RETAINED_VERSIONS),
+        });
+        needed.max()
     }
 }
 
@@ -55,6 +60,8 @@ pub enum RetainedOperation {
     NextGeneration,
     /// Raises the generation to at least this one.
     AdvanceGeneration(u64),
+    /// Stores the message, or clears its topic if the payload is empty, unless its writer has a later position.
+    StoreOrdered(Box<Message>, WriterKey, WritePosition),
 }
 
 impl RetainedOperation {
@@ -68,9 +75,24 @@ impl RetainedOperation {
         }
     }
 
+    /// Like [`Self::from_message`], but keeps the order of the client's writes. Needs [`formats::RETAINED_WRITE_ORDER`].
+    #[must_use]
+    pub fn ordered(message: &Message, client_id: &str, position: WritePosition) -> RetainedOperation {
+        // The properties of a message that clears its topic must not count towards a limit.
+        let mut message = Box::new(message.clone());
+        if message.payload.is_empty() {
+            message.properties = MessageProperties::default();
+        }
+        let writer = WriterKey::new(client_id, &message.topic);
+        RetainedOperation::StoreOrdered(message, writer, position)
+    }
+
     /// Records the Unix time and the publisher, if the operation stores a message. Needs [`rollcall_types::formats::RETAINED_ORIGINS`].
     pub fn set_origin(&mut self, at_ms: u64, client_id: &str) {
-        if let RetainedOperation::Store(message) | RetainedOperation::StoreDelayed(message, _) = self {
+        if let RetainedOperation::Store(message)
+        | RetainedOperation::StoreDelayed(message, _)
+        | RetainedOperation::StoreOrdered(message, ..) = self
+        {
             RetainedOrigin::append(&mut message.properties, at_ms, client_id);
         }
     }
@@ -79,7 +101,9 @@ impl RetainedOperation {
     #[must_use]
     pub fn topic(&self) -> &str {
         match self {
-            RetainedOperation::Store(message) | RetainedOperation::StoreDelayed(message, _) => &message.topic,
+            RetainedOperation::Store(message)
+            | RetainedOperation::StoreDelayed(message, _)
+            | RetainedOperation::StoreOrdered(message, ..) => &message.topic,
             RetainedOperation::Clear { topic } => topic,
             RetainedOperation::NextGeneration | RetainedOperation::AdvanceGeneration(_) => "",
         }
@@ -96,7 +120,7 @@ pub enum RetainedOutcome {
     Refused(RetainedRefusal),
     /// The operation was not applied because the incarnation that sent it has sent a later batch or has been fenced.
     Superseded,
-    /// The delayed message was not applied because its topic may have a newer change.
+    /// The message was not applied because its topic may have a newer change.
     Outdated,
     /// The generation after the operation.
     Generation(u64),

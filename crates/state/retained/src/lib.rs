@@ -18,6 +18,7 @@ mod state;
 mod topic_key;
 mod topics;
 mod versions;
+mod write_order;
 
 pub use command::{
     RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal,
@@ -29,3 +30,4 @@ pub use recent::{RECENT_MS, RecentMessage};
 pub use restore::RestoredMessage;
 pub use state::{EXPIRED_PER_ENTRY_MAX, RetainedState};
 pub use versions::TopicVersions;
+pub use write_order::{RecentWriters, WritePosition, WriterKey};

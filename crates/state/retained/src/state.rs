@@ -9,6 +9,7 @@ use crate::{
     topic_key::key_of,
     topics::Topics,
     versions::TopicVersions,
+    write_order::RecentWriters,
 };
 use rollcall_types::{ClusterTime, Incarnation, Message, NodeId, Owner};
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,9 @@ pub struct RetainedState {
     /// A snapshot stores them in a section of their own.
     #[serde(skip)]
     pub versions: TopicVersions,
+    /// A snapshot stores them in a section of their own.
+    #[serde(skip)]
+    pub writers: RecentWriters,
 }
 
 /// The serialized fields of [`RetainedState`].
@@ -60,6 +64,7 @@ impl RetainedState {
         is_over: impl Fn(Owner) -> bool,
     ) -> Vec<Vec<RetainedOutcome>> {
         self.expire(at);
+        self.writers.expire(at);
         let RetainedCommand { limits, batches } = command;
         let apply = |batch: RetainedBatch| match is_over(batch.source) {
             true => vec![RetainedOutcome::Superseded; batch.operations.len()],
@@ -112,12 +117,16 @@ impl RetainedState {
             }
             RetainedOperation::StoreDelayed(message, version) => {
                 if !self.versions.admit(&message.topic, version) {
-                    RetainedOutcome::Outdated
-                } else if message.payload.is_empty() {
-                    self.clear(&message.topic)
-                } else {
-                    self.store(at, limits, *message)
+                    return RetainedOutcome::Outdated;
                 }
+                self.store_or_clear(at, limits, *message)
+            }
+            RetainedOperation::StoreOrdered(message, writer, position) => {
+                if !self.writers.admit(at, writer, position) {
+                    return RetainedOutcome::Outdated;
+                }
+                self.versions.record_change(&message.topic);
+                self.store_or_clear(at, limits, *message)
             }
             RetainedOperation::NextGeneration => {
                 let next = self.versions.generation().saturating_add(1);
@@ -125,6 +134,10 @@ impl RetainedState {
             }
             RetainedOperation::AdvanceGeneration(to) => RetainedOutcome::Generation(self.versions.advance_to(to)),
         }
+    }
+
+    fn store_or_clear(&mut self, at: ClusterTime, limits: RetainedLimits, message: Message) -> RetainedOutcome {
+        if message.payload.is_empty() { self.clear(&message.topic) } else { self.store(at, limits, message) }
     }
 
     fn clear(&mut self, topic: &str) -> RetainedOutcome {
@@ -208,7 +221,7 @@ impl From<StoredState> for RetainedState {
         let StoredState { topics, last_batches } = stored;
         let bytes = topics.iter_from("").map(|kept| kept.counted_bytes() as u64).sum();
         let expiring = topics.iter_from("").filter_map(expiry_entry).collect();
-        RetainedState { topics, last_batches, bytes, expiring, versions: TopicVersions::default() }
+        RetainedState { topics, last_batches, bytes, expiring, ..RetainedState::default() }
     }
 }
 

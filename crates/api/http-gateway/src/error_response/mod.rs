@@ -377,7 +377,7 @@ impl From<RetainError> for Problem {
     fn from(error: RetainError) -> Self {
         match error {
             RetainError::LimitReached | RetainError::TooLarge => Problem::from(PublishError::RetainedLimit),
-            RetainError::Busy => Problem::not_applied(false),
+            RetainError::Busy | RetainError::Outdated => Problem::not_applied(false),
             RetainError::Unavailable => Problem::not_applied(true),
             RetainError::NotServing => Problem::from(StatusError::NotReady),
         }

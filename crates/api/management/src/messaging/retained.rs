@@ -195,7 +195,7 @@ pub(crate) async fn delete(call: &Call<'_>, topic: &str) -> Result<Response<Byte
 async fn clear_topic(call: &Call<'_>, topic: String) -> Result<(), Problem> {
     let properties = MessageProperties::default();
     let empty = Message { topic, payload: Vec::new(), qos: QoS::AtLeastOnce, retain: true, properties };
-    Ok(call.in_runtime(call.deps.retained.store_message(Arc::new(empty), "")).await?)
+    Ok(call.in_runtime(call.deps.retained.store_message(Arc::new(empty), "".into())).await?)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The broker's interface to the replicated store of retained messages.
 
 use async_trait::async_trait;
-use rollcall_retained::{RetainedCursor, RetainedListing, TopicSelection};
+use rollcall_retained::{RetainedCursor, RetainedListing, TopicSelection, WritePosition};
 use rollcall_types::{Message, PartitionId, RetainedVersion};
 use serde::{Deserialize, Serialize};
 use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
@@ -9,16 +9,34 @@ use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
 /// Resolves when a queued change is committed. Dropping it cancels the change, unless that was already sent.
 pub type RetainedCommit = Pin<Box<dyn Future<Output = Result<(), RetainError>> + Send>>;
 
+/// The publisher of a retained message.
+#[derive(Clone, Copy, Debug)]
+pub struct RetainedPublisher<'a> {
+    pub client_id: &'a str,
+    /// Set for the publishes and the will of an MQTT connection.
+    pub position: Option<WritePosition>,
+}
+
+impl<'a> From<&'a str> for RetainedPublisher<'a> {
+    fn from(client_id: &'a str) -> Self {
+        RetainedPublisher { client_id, position: None }
+    }
+}
+
 /// Gives any node access to the retained messages of the whole cluster.
 #[async_trait]
 pub trait RetainedStore: Send + Sync + 'static {
     /// Stores the message under its topic, or clears the topic if the payload is empty. Returns once a quorum has
-    /// committed the change. This node's messages to one topic are applied in call order. `publisher` is a client id.
-    async fn store_message(&self, message: Arc<Message>, publisher: &str) -> Result<(), RetainError>;
+    /// committed the change. This node's messages to one topic are applied in call order.
+    async fn store_message(&self, message: Arc<Message>, publisher: RetainedPublisher<'_>) -> Result<(), RetainError>;
 
     /// Like [`Self::store_message`], but may return once the change is queued, and waits while the queue is full. The
     /// caller sets both timeouts.
-    async fn submit(&self, message: Arc<Message>, publisher: &str) -> Result<RetainedCommit, RetainError> {
+    async fn submit(
+        &self,
+        message: Arc<Message>,
+        publisher: RetainedPublisher<'_>,
+    ) -> Result<RetainedCommit, RetainError> {
         self.store_message(message, publisher).await?;
         Ok(Box::pin(ready(Ok(()))))
     }
@@ -35,7 +53,7 @@ pub trait RetainedStore: Send + Sync + 'static {
     }
 
     /// Like [`Self::store_message`], but does not wait for the commit. Never blocks. Fails if the message cannot be queued.
-    fn store_in_background(&self, message: Arc<Message>, publisher: &str) -> Result<(), RetainError>;
+    fn store_in_background(&self, message: Arc<Message>, publisher: RetainedPublisher<'_>) -> Result<(), RetainError>;
 
     /// Waits, with a timeout, until every change submitted on this node so far has an outcome. With a topic, only
     /// the changes in its partition count.
@@ -110,6 +128,10 @@ pub enum RetainError {
     /// This node's incarnation has ended or has not started. The change may have been applied. Retry on another node.
     #[error("this node is not serving clients")]
     NotServing,
+    /// The client's will or its later connection has already written to the topic. The message was not stored; do not
+    /// retry.
+    #[error("the client has retained a newer message")]
+    Outdated,
 }
 
 /// Why a read of retained messages failed. Retry later.

@@ -1,25 +1,23 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
 use crate::{connect::Connector, connection::Connection, metrics::Metrics, wills::reconnect::PreviousWills};
-use futures_util::{
-    FutureExt as _,
-    future::{BoxFuture, OptionFuture, select},
-};
+use futures_util::future::{BoxFuture, join, select};
 use rollcall_contracts::{
     ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant, wall_clock,
 };
 use rollcall_session::ConnectRequest;
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc, time::Duration};
-use tokio::{runtime::Handle, time::timeout};
+use tokio::{
+    runtime::Handle,
+    time::{sleep, timeout},
+};
 
 /// How long the end of a connection waits for its messages to be routed. It is shorter than the grace period of
 /// the reconciliation.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// How long those messages delay a DISCONNECT, or keep a session attached to its inbox.
+/// How long those messages keep a session attached to its inbox, or delay a DISCONNECT despite a request to close.
 const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
-/// How long stalled retained commits delay a DISCONNECT. It outlasts an election.
-const LATE_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the release reason that discards the will of a CONNECT that is not accepted (MQTT-3.1.2-8). A delayed will
 /// stays if the session resumes, because the claim has cancelled the previous connection's will in its favor.
@@ -103,10 +101,9 @@ impl Connector {
         let (client_id, epoch) = (connection.client_id.clone(), connection.epoch);
         let routed = self.unrouted.pending(Some(&client_id)).filter(|_| !Mutant::ReleaseBeforeRouting.is_on());
         // A claim can be dropped after its runtime.
-        if (routed.is_none() && !connection.has_late_commits()) || Handle::try_current().is_err() {
+        let Some(routed) = routed.filter(|_| Handle::try_current().is_ok()) else {
             return self.store.release(client_id, epoch, reason);
-        }
-        let routed = OptionFuture::from(routed);
+        };
         if !reason.triggers_will() {
             // A further delay could let a quick reconnect publish the discarded will. Only the socket's close waits.
             let released = self.store.release(client_id, epoch, reason);
@@ -115,9 +112,9 @@ impl Connector {
                 released.await
             });
         }
-        let (store, connection) = (self.store.clone(), connection.clone());
+        let store = self.store.clone();
         let task = self.unrouted.tasks.spawn(async move {
-            let _ = timeout(ROUTING_TIMEOUT, routed.then(|_| connection.wait_for_late_commits())).await;
+            let _ = timeout(ROUTING_TIMEOUT, routed).await;
             store.release(client_id, epoch, reason).await
         });
         Box::pin(async move { task.await.unwrap_or(Err(ClaimError::Unavailable)) })
@@ -229,13 +226,10 @@ impl HeldClaim {
         let routed = self.connector.unrouted.pending(Some(&connection.client_id));
         if let Some(routed) = routed.filter(|_| is_disconnect || connection.session.has_inbox()) {
             cancel_lookup_waits(connection);
-            let _ = Box::pin(timeout(DETACH_DELAY_MAX, routed)).await;
-        }
-        if is_disconnect && connection.has_late_commits() {
+            let limit = if is_disconnect { ROUTING_TIMEOUT } else { DETACH_DELAY_MAX };
             // An overdue takeover requests a close, because the release must precede its claim.
-            let (committed, closing) =
-                (Box::pin(connection.wait_for_late_commits()), Box::pin(connection.close_requested()));
-            let _ = Box::pin(timeout(LATE_COMMIT_TIMEOUT, select(committed, closing))).await;
+            let closing = Box::pin(join(sleep(DETACH_DELAY_MAX), connection.close_requested()));
+            select(Box::pin(timeout(limit, routed)), closing).await;
         }
     }
 

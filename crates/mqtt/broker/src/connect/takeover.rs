@@ -171,9 +171,6 @@ impl TakeoverCoordinator {
                 return PeerReply::Unavailable;
             }
             OptionFuture::from(self.unrouted.pending(Some(client_id))).await;
-            if let Some(connection) = connection.as_ref().filter(|_| !discard_backlog) {
-                connection.wait_for_late_commits().await;
-            }
             PeerReply::Flushed
         };
         timeout(ROUTING_TIMEOUT, flushed).await.unwrap_or(PeerReply::Unavailable)

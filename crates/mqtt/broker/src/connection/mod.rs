@@ -47,7 +47,7 @@ use std::{
     },
     task::{Context, Poll},
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 /// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
 /// message after a lost response.
@@ -96,8 +96,6 @@ pub struct Connection {
     /// prepare a takeover cancels and removes it.
     pub(crate) lookup_waits: Mutex<Option<CancellationToken>>,
     pub waiting: WaitingPackets,
-    /// The commits of retained messages that were routed without them.
-    pub(crate) late_commits: OnceLock<TaskTracker>,
     /// True if the presence store has already ended the claim, so no release is needed.
     claim_ended: AtomicBool,
     /// True if the connection has, or has ever had, credentials that expire.
@@ -161,7 +159,6 @@ impl Connection {
             has_abandoned_publish: AtomicBool::new(false),
             lookup_waits: Mutex::default(),
             waiting: WaitingPackets::default(),
-            late_commits: OnceLock::new(),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
             read_checks: None,
@@ -345,18 +342,6 @@ impl Connection {
             self.signals.defer_close(order);
         } else {
             self.request_close(order);
-        }
-    }
-
-    pub(crate) fn has_late_commits(&self) -> bool {
-        self.late_commits.get().is_some_and(|commits| !commits.is_empty())
-    }
-
-    /// A late commit could replace a retained message of the client's next connection. The caller sets the timeout.
-    pub(crate) async fn wait_for_late_commits(&self) {
-        if let Some(commits) = self.late_commits.get() {
-            commits.close();
-            commits.wait().await;
         }
     }
 

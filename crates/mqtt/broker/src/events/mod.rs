@@ -116,7 +116,7 @@ impl Events {
                     let Some(QueuedEvent { client_id: about, message }) = queued else { return };
                     let mut spread = self.plan(&about, &message, None).await;
                     if let Some(incarnation) = self.lease.serving().filter(|_| !spread.inboxes.is_empty()) {
-                        let from = ConnectionlessOrigin { incarnation, client_id: about.clone(), will_id: None };
+                        let from = ConnectionlessOrigin { incarnation, client_id: about.clone(), will: None };
                         let written = self.inbox_writer.write_message(&from, &message, 0, std::mem::take(&mut spread.inboxes));
                         unanswered.spawn(written.map(drop));
                     }

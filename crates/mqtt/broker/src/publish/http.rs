@@ -40,7 +40,7 @@ impl Publisher {
             self.metrics.record_dropped(DropReason::OverQuota);
             PublishError::Quota(refusal)
         })?;
-        let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id, will_id: None };
+        let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id, will: None };
         let sender =
             Sender { account: &from.account, address: Some(from.source), id: Some(from.message_id), source: None };
         let verdict = match self.enrich(&origin, &sender, &Arc::new(message), true) {

@@ -358,7 +358,7 @@ impl Publisher {
         if Mutant::LookupBeforeRetainedCommit.is_on() {
             let outcome = self.route(from, message).outcome().await;
             return PublishProgress::Complete(
-                self.retained.store_message(message, from.client_id()).await.err().unwrap_or(outcome),
+                self.retained.store_message(message, from.retained_publisher()).await.err().unwrap_or(outcome),
             );
         }
         self.wait_for_earlier(from).await;
@@ -383,7 +383,7 @@ impl Publisher {
         if message.retain
             && from.republished().is_none()
             && delayed.is_none()
-            && let Err(failure) = self.retained.store_message(message, from.client_id()).await
+            && let Err(failure) = self.retained.store_message(message, from.retained_publisher()).await
             && let Err(verdict) = self.reject_unless_unnoticed(from, message, failure)
         {
             return PublishProgress::Complete(verdict);

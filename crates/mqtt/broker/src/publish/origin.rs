@@ -2,7 +2,7 @@
 
 use crate::{client_session::backpressure::source_hash, connection::Connection, inboxes::pending_writes::PendingWrite};
 use parking_lot::Mutex;
-use rollcall_contracts::Account;
+use rollcall_contracts::{Account, RetainedPublisher, WritePosition};
 use rollcall_export::PlannedExports;
 use rollcall_inbox::{Recipients, RecordSequence};
 use rollcall_routing::hash_of_client;
@@ -35,9 +35,20 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
         !self.is_will() && self.connection().is_none_or(|one| one.protocol == Protocol::V5 && qos > QoS::AtMostOnce)
     }
 
-    /// Returns the deduplication id of such a will.
-    fn will_id(&self) -> Option<u64> {
+    fn will(&self) -> Option<TakeoverWill> {
         None
+    }
+
+    fn will_id(&self) -> Option<u64> {
+        self.will().map(|will| will.id)
+    }
+
+    fn retained_publisher(&self) -> RetainedPublisher<'_> {
+        let position = match self.connection() {
+            Some(connection) => Some(WritePosition::of_publish(connection.epoch)),
+            None => self.will().map(|will| WritePosition::of_will(will.epoch)),
+        };
+        RetainedPublisher { client_id: self.client_id().as_str(), position }
     }
 
     /// Returns the version of a message that was received earlier, and must not replace newer retained state.
@@ -102,12 +113,20 @@ impl Origin for MqttOrigin {
 pub(crate) struct ConnectionlessOrigin {
     pub(crate) incarnation: Incarnation,
     pub(crate) client_id: ClientId,
-    pub(crate) will_id: Option<u64>,
+    pub(crate) will: Option<TakeoverWill>,
+}
+
+/// Identifies the will of a connection that was taken over.
+#[derive(Clone, Copy)]
+pub(crate) struct TakeoverWill {
+    /// The deduplication id.
+    pub(crate) id: u64,
+    pub(crate) epoch: Epoch,
 }
 
 impl Origin for ConnectionlessOrigin {
-    fn will_id(&self) -> Option<u64> {
-        self.will_id
+    fn will(&self) -> Option<TakeoverWill> {
+        self.will
     }
 
     fn connection(&self) -> Option<&Arc<Connection>> {
@@ -194,8 +213,8 @@ impl<O: Origin> Origin for Exporting<O> {
         self.0.is_source()
     }
 
-    fn will_id(&self) -> Option<u64> {
-        self.0.will_id()
+    fn will(&self) -> Option<TakeoverWill> {
+        self.0.will()
     }
 
     fn retained_version(&self) -> Option<RetainedVersion> {

@@ -131,7 +131,7 @@ impl Republisher {
             return Err(PublishOutcome::QueueFull { may_have_happened: false }.into());
         }
         let in_flight = Some(store.in_flight.track(&message.topic));
-        let mut retained = async move { store.store_message(&message, &from).await }.boxed();
+        let mut retained = async move { store.store_message(&message, from.as_str().into()).await }.boxed();
         // The first poll queues the change, which fixes its order.
         if let Some(result) = (&mut retained).now_or_never() {
             retained = ready(result).boxed();

@@ -21,8 +21,9 @@ use tokio::{
 
 /// How long a message waits for space in the store's queue, and then for its commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout once the connection has ended, because its inbox, its will and its successor wait only briefly.
-const CLOSING_TIMEOUT: Duration = Duration::from_millis(150);
+/// The timeout once the connection has ended, because its release and its successor wait only a little longer.
+/// It outlasts an election, because only the commit shows whether the message is outdated.
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct RetainedPublish<O> {
     publisher: Arc<Publisher>,
@@ -57,7 +58,7 @@ impl<O: Origin> RetainedPublish<O> {
     }
 
     async fn submit(&self) -> Result<RetainedCommit, RetainError> {
-        let queued = self.publisher.retained.submit(&self.message, self.from.client_id());
+        let queued = self.publisher.retained.submit(&self.message, self.from.retained_publisher());
         timeout(COMMIT_TIMEOUT, queued).await.unwrap_or(Err(RetainError::Busy))
     }
 
@@ -72,7 +73,7 @@ impl<O: Origin> RetainedPublish<O> {
                         biased;
                         result = self.require_commit(&mut commit, deadline) => result,
                         () = overdue => {
-                            self.publisher.retained.commit_in_background(commit, self.from.connection());
+                            self.publisher.retained.commit_in_background(commit);
                             stall.await;
                             return Ok(());
                         }
@@ -112,8 +113,8 @@ impl<O: Origin> RetainedPublish<O> {
         self.publisher.reject_unless_unnoticed(&self.from, &self.message, self.publisher.retained.record_failure(error))
     }
 
-    /// The message is routed whether or not it is stored. A full queue pauses the publisher only until its own earlier
-    /// messages are routed, so that a partition without a quorum does not stop it.
+    /// The message is routed whether or not it is stored, unless it is outdated. A full queue pauses the publisher only
+    /// until its own earlier messages are routed, so that a partition without a quorum does not stop it.
     async fn queue_unacknowledged(self) -> PublishProgress {
         let earlier = OptionFuture::from(self.publisher.delivery.unrouted.pending(Some(self.from.client_id())));
         let submitted = tokio::select! {
@@ -127,9 +128,13 @@ impl<O: Origin> RetainedPublish<O> {
                 self.unrouted().route_after_commit(async move {
                     tokio::select! {
                         biased;
-                        _ = &mut commit => {}
+                        result = &mut commit => {
+                            if let Err(error @ RetainError::Outdated) = result {
+                                return self.handle_failure(error);
+                            }
+                        }
                         _ = overdue => {
-                            self.publisher.retained.commit_in_background(commit, self.from.connection());
+                            self.publisher.retained.commit_in_background(commit);
                             stall.await;
                         }
                     }
@@ -137,7 +142,7 @@ impl<O: Origin> RetainedPublish<O> {
                 })
             }
             Err(RetainError::Busy) => {
-                if self.publisher.retained.store_in_background(&self.message, self.from.client_id()) {
+                if self.publisher.retained.store_in_background(&self.message, self.from.retained_publisher()) {
                     return self.unrouted().route_after_commit(self.stall_report().map(Ok));
                 }
                 self.publisher.route(&self.from, &self.message)

@@ -29,7 +29,8 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    InboxLog, LeaseGate, LossReason, RetainError, RetainedCommit, RetainedPosition, RetainedStore,
+    InboxLog, LeaseGate, LossReason, RetainError, RetainedCommit, RetainedPosition, RetainedPublisher, RetainedStore,
+    WritePosition,
 };
 use rollcall_session::{PublishOutcome, RequestedSubscription};
 use rollcall_types::{ClientId, Message, QoS, RetainedVersion, split_shared};
@@ -94,10 +95,14 @@ impl Retained {
     pub(crate) async fn store_message(
         &self,
         message: &Arc<Message>,
-        publisher: &ClientId,
+        publisher: RetainedPublisher<'_>,
     ) -> Result<(), PublishOutcome> {
         let Some(store) = self.store.as_ref() else { return Ok(()) };
-        store.store_message(message.clone(), publisher.as_str()).await.map_err(|error| self.record_failure(error))
+        match store.store_message(message.clone(), publisher).await {
+            // A will is delivered in any case.
+            Err(RetainError::Outdated) if publisher.position.is_some_and(WritePosition::is_will) => Ok(()),
+            result => result.map_err(|error| self.record_failure(error)),
+        }
     }
 
     /// Like [`Self::store_message`]. A message whose topic may have changed since `version` is rejected as for a limit.
@@ -119,19 +124,15 @@ impl Retained {
     pub(crate) async fn submit(
         &self,
         message: &Arc<Message>,
-        publisher: &ClientId,
+        publisher: RetainedPublisher<'_>,
     ) -> Result<RetainedCommit, RetainError> {
         let Some(store) = self.store.as_ref() else { return Ok(Box::pin(std::future::ready(Ok(())))) };
-        store.submit(message.clone(), publisher.as_str()).await
+        store.submit(message.clone(), publisher).await
     }
 
     /// Keeps a submitted change queued, although its publisher no longer waits.
-    pub(crate) fn commit_in_background(&self, commit: RetainedCommit, from: Option<&Arc<Connection>>) {
-        let pending = from.map(|from| from.late_commits.get_or_init(TaskTracker::new).token());
-        self.late_commits.spawn(async move {
-            let _pending = pending;
-            commit.await
-        });
+    pub(crate) fn commit_in_background(&self, commit: RetainedCommit) {
+        self.late_commits.spawn(commit);
     }
 
     pub(crate) fn record_failure(&self, error: RetainError) -> PublishOutcome {
@@ -141,9 +142,9 @@ impl Retained {
     }
 
     /// Stores a retained message without waiting for the commit. Returns false if it was not queued.
-    pub(crate) fn store_in_background(&self, message: &Arc<Message>, publisher: &ClientId) -> bool {
+    pub(crate) fn store_in_background(&self, message: &Arc<Message>, publisher: RetainedPublisher<'_>) -> bool {
         if let Some(store) = self.store.as_ref()
-            && let Err(error) = store.store_in_background(message.clone(), publisher.as_str())
+            && let Err(error) = store.store_in_background(message.clone(), publisher)
         {
             self.metrics.record_dropped(classify_error(error).0);
             return false;
@@ -288,6 +289,8 @@ impl Retained {
 fn classify_error(error: RetainError) -> (DropReason, PublishOutcome) {
     match error {
         RetainError::LimitReached | RetainError::TooLarge => (DropReason::RetainedLimit, PublishOutcome::RetainedLimit),
+        // A point-to-point message is sent before it is stored.
+        RetainError::Outdated => (DropReason::PublisherGone, PublishOutcome::Unavailable { may_have_happened: true }),
         RetainError::Busy => {
             (DropReason::RetainedUnavailable, PublishOutcome::Unavailable { may_have_happened: false })
         }

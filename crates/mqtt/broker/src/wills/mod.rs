@@ -55,12 +55,13 @@ use crate::{
     },
 };
 use rollcall_contracts::{
-    Admission, FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, ScaleOut, UnservedGroup,
+    Admission, FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, RetainedPublisher,
+    ScaleOut, UnservedGroup, WritePosition,
 };
 use rollcall_inbox::{Publish, WILL_ID_TAG, counted_bytes, is_will_id};
 use rollcall_presence::FeedEntry;
 use rollcall_routing::{IgnoreConditions, hash_of_client};
-use rollcall_types::{ClientId, Destination, Incarnation, Message, PartitionId, QoS, formats};
+use rollcall_types::{ClientId, Destination, Epoch, Incarnation, Message, PartitionId, QoS, formats};
 use std::{
     collections::{BTreeSet, HashSet},
     sync::Arc,
@@ -169,7 +170,7 @@ impl Wills {
     /// Delivers a due will to this node's non-shared subscribers. If `for_all` is true, this node also does the work
     /// that is needed once per cluster: it retains the will and dispatches it to shared subscriptions.
     pub fn deliver_due(self: &Arc<Self>, client_id: &ClientId, message: &Arc<Message>, for_all: bool) {
-        self.deliver_with_id(client_id, message, untagged_id(client_id), for_all);
+        self.deliver_with_id(client_id, None, message, untagged_id(client_id), for_all);
     }
 
     /// Like [`Self::deliver_due`], but skips the subscribers that already have a copy of this entry's QoS 2 will.
@@ -180,12 +181,19 @@ impl Wills {
         message: &Arc<Message>,
         for_all: bool,
     ) {
-        self.deliver_with_id(&entry.client_id, message, self.id_of(partition, entry), for_all);
+        self.deliver_with_id(&entry.client_id, Some(entry.epoch), message, self.id_of(partition, entry), for_all);
     }
 
-    fn deliver_with_id(self: &Arc<Self>, client_id: &ClientId, message: &Arc<Message>, id: u64, for_all: bool) {
+    fn deliver_with_id(
+        self: &Arc<Self>,
+        client_id: &ClientId,
+        epoch: Option<Epoch>,
+        message: &Arc<Message>,
+        id: u64,
+        for_all: bool,
+    ) {
         if for_all {
-            self.retain_due(client_id, message);
+            self.retain_due(client_id, epoch, message);
         }
         self.deliver_to(client_id, message, id, if for_all { WillScope::All } else { WillScope::NonShared });
     }
@@ -210,7 +218,7 @@ impl Wills {
             self.failover.push((partition, entry), term, counted_bytes(message) as usize, Box::new(dispatch))
         };
         if term.is_some() {
-            self.retain_due(client_id, message);
+            self.retain_due(client_id, Some(entry.epoch), message);
         }
         let is_sender = if message.qos == QoS::AtMostOnce { has_appended } else { term.is_some() && !is_kept };
         self.deliver_to(client_id, message, id, if is_sender { WillScope::All } else { WillScope::NonShared });
@@ -256,8 +264,9 @@ impl Wills {
             || self.subscriptions.has_shared_match(topic)
     }
 
-    fn retain_due(&self, client_id: &ClientId, message: &Arc<Message>) {
-        if message.retain && !self.retained.store_in_background(message, client_id) {
+    fn retain_due(&self, client_id: &ClientId, epoch: Option<Epoch>, message: &Arc<Message>) {
+        let from = RetainedPublisher { client_id: client_id.as_str(), position: epoch.map(WritePosition::of_will) };
+        if message.retain && !self.retained.store_in_background(message, from) {
             self.queued_for_store().record_rejected();
         }
     }

@@ -4,7 +4,7 @@
 //! once the will is settled: confirmed, or reissued and delivered.
 
 use crate::{
-    publish::origin::ConnectionlessOrigin,
+    publish::origin::{ConnectionlessOrigin, TakeoverWill},
     wills::{Wills, pending::DueWill},
 };
 use parking_lot::Mutex;
@@ -107,7 +107,7 @@ impl Wills {
         let in_flight = self.in_flight.begin(&client_id);
         self.publish_tasks.spawn(async move {
             let is_done = match will {
-                Some(will) => this.publish_in_order(&client_id, incarnation, &will, id).await,
+                Some(will) => this.publish_in_order(&client_id, incarnation, &will, TakeoverWill { id, epoch }).await,
                 None => true,
             };
             drop(in_flight);
@@ -133,9 +133,9 @@ impl Wills {
         client_id: &ClientId,
         incarnation: Incarnation,
         will: &Arc<Message>,
-        id: u64,
+        identity: TakeoverWill,
     ) -> bool {
-        let from = ConnectionlessOrigin { incarnation, client_id: client_id.clone(), will_id: Some(id) };
+        let from = ConnectionlessOrigin { incarnation, client_id: client_id.clone(), will: Some(identity) };
         let verdict = self.publisher.dispatch(&from, will, true).outcome().await;
         self.send_ordering_marker(client_id, &will.topic, will.qos).await;
         self.send_marker_to_members(client_id, &will.topic, will.qos).await;

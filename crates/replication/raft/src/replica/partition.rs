@@ -4,6 +4,7 @@
 //! For compatibility, retained messages are encoded as an optional tail after the presence data. Bytes without the tail
 //! remain readable, and the tail is omitted while nothing is retained. Only data with identities uses format 7,
 //! and only data with versions of retained messages, claim histories, watches, will reports or fleets uses format 8.
+//! The order of retained writes needs format 9.
 
 use crate::{
     payload::{self, COMMAND_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION, PayloadError},
@@ -18,7 +19,7 @@ use rollcall_identities::{IdentityCommand, IdentityOutcome, IdentityState};
 use rollcall_presence::{
     Outcome, PartitionCommand, PartitionLimits, PartitionState, StoredRevocations, TakeoverWills, Watches,
 };
-use rollcall_retained::{RetainedCommand, RetainedOutcome, RetainedState, TopicVersions};
+use rollcall_retained::{RecentWriters, RetainedCommand, RetainedOutcome, RetainedState, TopicVersions};
 use rollcall_types::{ClusterTime, LogIndex, PartitionId, RealTime, formats};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -45,6 +46,7 @@ enum Section<'a> {
     Revocations(StoredRevocations),
     Fleets(Box<Cow<'a, FleetState>>),
     TakeoverWills(Box<Cow<'a, TakeoverWills>>),
+    RetainedWriters(Cow<'a, RecentWriters>),
 }
 
 /// One log entry of a partition.
@@ -104,21 +106,20 @@ impl Partition {
 
 impl PartitionEntry {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, PayloadError> {
-        let uses_versions = self.retained.uses_versions();
-        let of_presence = self.presence.format_version();
+        let needed = self.presence.format_version().max(self.retained.format_version().unwrap_or(FORMAT_VERSION));
         if let Some(fleets) = &self.fleets {
             let head = (&self.presence, &self.retained, &self.restore, &self.identities);
-            return payload::encode_with_tail_as(of_presence.max(fleets.format_version()), &head, Some(fleets));
+            return payload::encode_with_tail_as(needed.max(fleets.format_version()), &head, Some(fleets));
         }
-        if uses_versions || self.identities.is_some() || of_presence >= formats::IDENTITIES {
+        if self.identities.is_some() || needed >= formats::IDENTITIES {
             return payload::encode_as(
-                of_presence.max(if uses_versions { formats::RETAINED_VERSIONS } else { formats::IDENTITIES }),
+                needed.max(formats::IDENTITIES),
                 &(&self.presence, &self.retained, &self.restore, &self.identities),
             );
         }
         let retained = !self.retained.batches.is_empty();
         let of_restore = if self.restore.is_some() { formats::RESTORES } else { FORMAT_VERSION };
-        let version = of_presence.max(of_restore);
+        let version = needed.max(of_restore);
         payload::encode_with_tails(version, &self.presence, (retained, &self.retained), self.restore.as_ref())
     }
 }
@@ -194,6 +195,10 @@ impl ReplicatedState for Partition {
             sections.push(Section::Fleets(Box::new(Cow::Borrowed(&self.fleets))));
             version = formats::FLEETS;
         }
+        if !self.retained.writers.is_empty() {
+            sections.push(Section::RetainedWriters(Cow::Borrowed(&self.retained.writers)));
+            version = formats::RETAINED_WRITE_ORDER;
+        }
         if sections.is_empty() {
             return compat::encode_partition(&self.presence, &self.retained, self.restore_progress.as_ref());
         }
@@ -221,6 +226,7 @@ impl ReplicatedState for Partition {
             match section {
                 Section::Identities(identities) => partition.identities = identities.into_owned(),
                 Section::RetainedVersions(versions) => partition.retained.versions = versions.into_owned(),
+                Section::RetainedWriters(writers) => partition.retained.writers = writers.into_owned(),
                 Section::Watches(watches) => partition.presence.set_watches(watches.into_owned()),
                 Section::Revocations(stored) => partition.presence.set_revocations(stored),
                 Section::Fleets(fleets) => partition.fleets = Cow::into_owned(*fleets),

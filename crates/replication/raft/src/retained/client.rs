@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use rollcall_contracts::{
-    RetainError, RetainedCommit, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore,
+    RetainError, RetainedCommit, RetainedPage, RetainedPosition, RetainedPublisher, RetainedReadError, RetainedStore,
 };
 use rollcall_inbox::Fill;
 use rollcall_retained::{RetainedCursor, RetainedListing, RetainedOperation, RetainedOutcome, TopicSelection};
@@ -179,6 +179,14 @@ impl RetainedClient {
         Ok(operation)
     }
 
+    fn prepare_write(&self, message: &Message, from: RetainedPublisher<'_>) -> Result<RetainedOperation, RetainError> {
+        let operation = match from.position.filter(|_| self.groups.can_write_format(formats::RETAINED_WRITE_ORDER)) {
+            Some(position) => RetainedOperation::ordered(message, from.client_id, position),
+            None => RetainedOperation::from_message(message),
+        };
+        self.prepare(operation, from.client_id)
+    }
+
     async fn count_in(&self, partition: PartitionId, selection: TopicSelection<'_>) -> Option<u64> {
         let (mut count, mut from) = (0, None);
         loop {
@@ -201,6 +209,10 @@ impl RetainedClient {
     }
 }
 
+fn require_applied(outcome: RetainedOutcome) -> Result<(), RetainError> {
+    if outcome == RetainedOutcome::Outdated { Err(RetainError::Outdated) } else { Ok(()) }
+}
+
 #[async_trait]
 impl RetainedStore for RetainedClient {
     fn count_in_led_partitions(&self) -> u64 {
@@ -209,21 +221,24 @@ impl RetainedStore for RetainedClient {
         led.map(|hosted| hosted.group.replica.read().state.retained.len() as u64).sum()
     }
 
-    async fn store_message(&self, message: Arc<Message>, publisher: &str) -> Result<(), RetainError> {
-        let operation = self.prepare(RetainedOperation::from_message(&message), publisher)?;
-        self.commit(self.partition_of(&message.topic), operation).await?;
-        Ok(())
+    async fn store_message(&self, message: Arc<Message>, publisher: RetainedPublisher<'_>) -> Result<(), RetainError> {
+        let operation = self.prepare_write(&message, publisher)?;
+        self.commit(self.partition_of(&message.topic), operation).await.and_then(require_applied)
     }
 
-    async fn submit(&self, message: Arc<Message>, publisher: &str) -> Result<RetainedCommit, RetainError> {
-        let operation = self.prepare(RetainedOperation::from_message(&message), publisher)?;
+    async fn submit(
+        &self,
+        message: Arc<Message>,
+        publisher: RetainedPublisher<'_>,
+    ) -> Result<RetainedCommit, RetainError> {
+        let operation = self.prepare_write(&message, publisher)?;
         let partition = self.partition_of(&message.topic);
         let permits = self.serving.load().as_ref().and_then(|term| term.permits.get(usize::from(partition.0)).cloned());
         // The caller must be able to tell a full queue from a task that yields.
         let permit = tokio::task::unconstrained(permits.ok_or(RetainError::NotServing)?.acquire_owned()).await;
         let (reply, outcome) = oneshot::channel();
         self.enqueue(partition, operation, Some(reply), Some(permit.map_err(|_| RetainError::NotServing)?))?;
-        Ok(Box::pin(async move { outcome.await.map_err(|_| RetainError::NotServing)?.map(drop) }))
+        Ok(Box::pin(async move { outcome.await.map_err(|_| RetainError::NotServing)?.and_then(require_applied) }))
     }
 
     async fn store_delayed(
@@ -237,8 +252,8 @@ impl RetainedStore for RetainedClient {
         Ok(self.commit(self.partition_of(&message.topic), operation).await? != RetainedOutcome::Outdated)
     }
 
-    fn store_in_background(&self, message: Arc<Message>, publisher: &str) -> Result<(), RetainError> {
-        let operation = self.prepare(RetainedOperation::from_message(&message), publisher)?;
+    fn store_in_background(&self, message: Arc<Message>, publisher: RetainedPublisher<'_>) -> Result<(), RetainError> {
+        let operation = self.prepare_write(&message, publisher)?;
         self.enqueue(self.partition_of(&message.topic), operation, None, None)
     }
 

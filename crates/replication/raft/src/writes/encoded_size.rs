@@ -41,7 +41,7 @@ pub(crate) fn claim_bytes(details: &ClaimDetails) -> usize {
 /// Returns an upper bound on the encoded size of a change to a retained message.
 pub(crate) fn retained_bytes(operation: &RetainedOperation) -> usize {
     match operation {
-        RetainedOperation::Store(message) => message_bytes(message),
+        RetainedOperation::Store(message) | RetainedOperation::StoreOrdered(message, ..) => message_bytes(message),
         RetainedOperation::Clear { topic } => FIXED_BYTES + topic.len(),
         RetainedOperation::StoreDelayed(message, _) => FIXED_BYTES + message_bytes(message),
         RetainedOperation::NextGeneration | RetainedOperation::AdvanceGeneration(_) => FIXED_BYTES,

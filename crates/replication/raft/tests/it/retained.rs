@@ -17,7 +17,7 @@ fn message(topic: &str, payload: &str) -> Arc<Message> {
 }
 
 pub(crate) async fn keep(node: &TestNode, topic: &str, payload: &str) {
-    node.replication.retained().store_message(message(topic, payload), "c").await.unwrap();
+    node.replication.retained().store_message(message(topic, payload), "c".into()).await.unwrap();
 }
 
 /// All that matches, page by page; refusals are allowed only for a while.
@@ -106,7 +106,7 @@ async fn a_retained_message_survives_a_node_loss_and_reads_need_a_quorum() {
     cluster.node(3).stop().await;
     let alone = cluster.node(2).replication.retained();
     assert_eq!(alone.matching("#", RetainedPosition::default()).await, Err(RetainedReadError::NoQuorum));
-    assert_eq!(alone.store_message(message("f", "f"), "c").await, Err(RetainError::Unavailable));
+    assert_eq!(alone.store_message(message("f", "f"), "c".into()).await, Err(RetainError::Unavailable));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,17 +115,17 @@ async fn many_messages_come_in_bounded_pages_and_beyond_the_limit_they_are_refus
     cluster.serve();
     let retained = cluster.node(1).replication.retained();
     for n in 0..RETAINED_LIMITS.messages {
-        retained.store_in_background(message(&format!("many/{n}"), "x"), "c").unwrap();
+        retained.store_in_background(message(&format!("many/{n}"), "x"), "c".into()).unwrap();
     }
     // Behind all of them in the queue.
-    assert_eq!(retained.store_message(message("one more", "x"), "c").await, Err(RetainError::LimitReached));
+    assert_eq!(retained.store_message(message("one more", "x"), "c".into()).await, Err(RetainError::LimitReached));
     let first = retained.matching("#", RetainedPosition::default()).await.unwrap();
     assert!(first.next.is_some() && first.messages.len() < 1000, "{}", first.messages.len());
     assert_eq!(found(cluster.node(1), "many/+").await.len() as u64, RETAINED_LIMITS.messages);
-    assert_eq!(retained.store_message(message("many/7", ""), "c").await, Ok(()));
-    assert_eq!(retained.store_message(message("one more", "x"), "c").await, Ok(()), "room again");
+    assert_eq!(retained.store_message(message("many/7", ""), "c".into()).await, Ok(()));
+    assert_eq!(retained.store_message(message("one more", "x"), "c".into()).await, Ok(()), "room again");
     let large = message("large", &"x".repeat(3 << 20));
-    assert_eq!(retained.store_message(large, "c").await, Err(RetainError::TooLarge));
+    assert_eq!(retained.store_message(large, "c".into()).await, Err(RetainError::TooLarge));
 }
 
 /// Nobody is told when such a message is kept; the next question on the same node finds it all the same.
@@ -135,7 +135,12 @@ async fn an_unacknowledged_publish_is_visible_to_the_next_local_query() {
     cluster.serve();
     for node in [1, 2, 3] {
         for payload in ["x", "", "y"] {
-            cluster.node(node).replication.retained().store_in_background(message("soon", payload), "c").unwrap();
+            cluster
+                .node(node)
+                .replication
+                .retained()
+                .store_in_background(message("soon", payload), "c".into())
+                .unwrap();
             let expected = if payload.is_empty() { vec![] } else { pairs(&[("soon", payload)]) };
             assert_eq!(found(cluster.node(node), "soon").await, expected);
         }
@@ -146,10 +151,10 @@ async fn an_unacknowledged_publish_is_visible_to_the_next_local_query() {
 async fn a_node_that_is_not_serving_retains_no_message() {
     let cluster = Cluster::start(1, 2, 1).await;
     let retained = cluster.node(1).replication.retained();
-    assert_eq!(retained.store_message(message("a", "x"), "c").await, Err(RetainError::NotServing));
+    assert_eq!(retained.store_message(message("a", "x"), "c".into()).await, Err(RetainError::NotServing));
     cluster.serve();
     keep(cluster.node(1), "a", "x").await;
     retained.stop_serving().await;
-    assert_eq!(retained.store_message(message("a", "y"), "c").await, Err(RetainError::NotServing));
+    assert_eq!(retained.store_message(message("a", "y"), "c".into()).await, Err(RetainError::NotServing));
     assert_eq!(found(cluster.node(1), "a").await, pairs(&[("a", "x")]));
 }

@@ -8,3 +8,4 @@ mod listing;
 mod matching;
 mod restoring;
 mod world;
+mod write_order;

@@ -200,7 +200,7 @@ fn a_subscription_gets_a_value_that_was_routed_before_it_because_its_commit_stal
             if disconnects {
                 device.abort();
             }
-            c.run(if disconnects { 1000 } else { 5500 });
+            c.run(if disconnects { 2500 } else { 5500 });
             watchers.iter().for_each(|watcher| c.subscribe(watcher, "status", QoS::AtLeastOnce));
             c.run(2000);
             c.release(commit);
@@ -264,6 +264,52 @@ fn a_stored_value_does_not_overtake_the_unrouted_values_before_it() {
             }
             c.release(commit);
             watchers.iter().try_for_each(|watcher| c.expect_payloads(watcher, &values))
+        });
+    }
+}
+
+#[test]
+fn a_stalled_node_does_not_replace_the_will_or_the_value_of_a_client_that_has_reconnected() {
+    for (qos, expected) in [(QoS::AtMostOnce, "new"), (QoS::AtLeastOnce, "new"), (QoS::AtLeastOnce, "offline")] {
+        passes(Setup::default(), |c: &mut Cluster| {
+            let old = c.connect(5, Connect::clean("plug").retained_will("status", "offline", QoS::AtLeastOnce));
+            let commit = c.lose(Calls::of(Kind::RetainedPropose).from(5));
+            old.publish_retained("status", "old", qos);
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            c.freeze(5);
+            let new = c.connect(4, Connect::clean("plug"));
+            c.thaw(5);
+            let topic = if expected == "new" { "status" } else { "other" };
+            let stored = new.publish_retained(topic, "new", QoS::AtLeastOnce);
+            c.until("the PUBACK", |_| stored.is_acked());
+            c.release(commit);
+            let retry = c.count(Calls::of(Kind::RetainedPropose).from(5));
+            c.until("the retry", |c| c.matched(retry) > 0);
+            c.run(1000);
+            c.subscribe(&new, "status", QoS::AtLeastOnce);
+            c.expect_payloads(&new, &[expected])
+        });
+    }
+}
+
+#[test]
+fn a_subscriber_gets_no_outdated_value_from_a_node_that_resumes_slowly() {
+    for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+        passes(Setup::default(), |c: &mut Cluster| {
+            let (old, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::clean("watcher")));
+            c.subscribe(&watcher, "status", QoS::AtLeastOnce);
+            let commit = c.hold(Calls::of(Kind::RetainedPropose).from(5));
+            old.publish_retained("status", "old", qos);
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            c.freeze(5);
+            let new = c.connect(4, Connect::clean("plug"));
+            let stored = new.publish_retained("status", "new", QoS::AtLeastOnce);
+            c.until("the PUBACK", |_| stored.is_acked());
+            c.thaw(5);
+            c.run(300);
+            c.release(commit);
+            c.run(3000);
+            c.expect_payloads(&watcher, &["new"])
         });
     }
 }

@@ -6,8 +6,8 @@ use rollcall_contracts::{
     BroadcastSubscriptions, CallDenied, CallFailure, CallOutcome, ClientControl, ControlError, DataPlane, DeviceCall,
     HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError, ListedMessage, LoginSelector,
     PersistentSession, PublishAccepted, PublishError, RefreshProgress, RetainError, RetainedCursor, RetainedListing,
-    RetainedOrigin, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore, RoutingCounts, RoutingReport,
-    SessionPage, SubscriptionState, TopicSelection, filter_matches,
+    RetainedOrigin, RetainedPage, RetainedPosition, RetainedPublisher, RetainedReadError, RetainedStore, RoutingCounts,
+    RoutingReport, SessionPage, SubscriptionState, TopicSelection, filter_matches,
 };
 use rollcall_types::{ClientId, Message, NodeId, QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
@@ -139,7 +139,7 @@ impl RetainedStore for Fake {
         unreachable!("the gateway does not count retained messages")
     }
 
-    async fn store_message(&self, message: Arc<Message>, _: &str) -> Result<(), RetainError> {
+    async fn store_message(&self, message: Arc<Message>, _: RetainedPublisher<'_>) -> Result<(), RetainError> {
         self.let_go().await;
         let mut retained = self.0.retained.lock().unwrap();
         retained.retain(|present| present.topic != message.topic);
@@ -151,7 +151,7 @@ impl RetainedStore for Fake {
 
     async fn flush(&self, _: Option<&str>) {}
 
-    fn store_in_background(&self, _: Arc<Message>, _: &str) -> Result<(), RetainError> {
+    fn store_in_background(&self, _: Arc<Message>, _: RetainedPublisher<'_>) -> Result<(), RetainError> {
         Err(RetainError::NotServing)
     }
 

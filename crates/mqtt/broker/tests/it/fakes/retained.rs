@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    RetainError, RetainedCursor, RetainedListing, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore,
-    TopicSelection,
+    RetainError, RetainedCursor, RetainedListing, RetainedPage, RetainedPosition, RetainedPublisher, RetainedReadError,
+    RetainedStore, TopicSelection,
 };
 use rollcall_types::{Message, PartitionId};
 use std::{
@@ -43,7 +43,7 @@ impl RetainedStore for FakeRetained {
         self.kept.lock().unwrap().len() as u64
     }
 
-    async fn store_message(&self, message: Arc<Message>, publisher: &str) -> Result<(), RetainError> {
+    async fn store_message(&self, message: Arc<Message>, publisher: RetainedPublisher<'_>) -> Result<(), RetainError> {
         let late = self.kept_late.lock().unwrap().take();
         if let Some(late) = late {
             late.await.unwrap();
@@ -66,7 +66,7 @@ impl RetainedStore for FakeRetained {
 
     async fn flush(&self, _: Option<&str>) {}
 
-    fn store_in_background(&self, message: Arc<Message>, _: &str) -> Result<(), RetainError> {
+    fn store_in_background(&self, message: Arc<Message>, _: RetainedPublisher<'_>) -> Result<(), RetainError> {
         match *self.refuse.lock().unwrap() {
             Some(error) => Err(error),
             None => {
