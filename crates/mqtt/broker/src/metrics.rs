@@ -101,7 +101,7 @@ pub(crate) enum DropReason {
     RetainedLimit,
     /// No member of the shared subscription could accept the message.
     NoMember,
-    /// The publisher's connection ended while the message waited under backpressure.
+    /// The publisher's connection ended while the message waited, or its will or next connection overtook it.
     PublisherGone,
 }
 

@@ -1,7 +1,7 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
 use crate::{connect::Connector, connection::Connection, metrics::Metrics, wills::reconnect::PreviousWills};
-use futures_util::future::{BoxFuture, join, select};
+use futures_util::future::{BoxFuture, select};
 use rollcall_contracts::{
     ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant, wall_clock,
 };
@@ -16,7 +16,7 @@ use tokio::{
 /// How long the end of a connection waits for its messages to be routed. It is shorter than the grace period of
 /// the reconciliation.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// How long those messages keep a session attached to its inbox, or delay a DISCONNECT despite a request to close.
+/// How long those messages delay a DISCONNECT or keep a session attached to its inbox, unless they wait for a commit.
 const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Returns the release reason that discards the will of a CONNECT that is not accepted (MQTT-3.1.2-8). A delayed will
@@ -226,10 +226,14 @@ impl HeldClaim {
         let routed = self.connector.unrouted.pending(Some(&connection.client_id));
         if let Some(routed) = routed.filter(|_| is_disconnect || connection.session.has_inbox()) {
             cancel_lookup_waits(connection);
-            let limit = if is_disconnect { ROUTING_TIMEOUT } else { DETACH_DELAY_MAX };
-            // An overdue takeover requests a close, because the release must precede its claim.
-            let closing = Box::pin(join(sleep(DETACH_DELAY_MAX), connection.close_requested()));
-            select(Box::pin(timeout(limit, routed)), closing).await;
+            let limit = async {
+                sleep(DETACH_DELAY_MAX).await;
+                if connection.closing_with_commits.get().is_some() {
+                    // An overdue takeover requests a close, because the release must precede its claim.
+                    connection.close_requested().await;
+                }
+            };
+            select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(limit)).await;
         }
     }
 

@@ -102,10 +102,16 @@ impl TakeoverCoordinator {
         released
     }
 
-    /// One node's releases and claims are applied in order, so the release only has to be queued.
+    /// One node's releases and claims are applied in order, so the release only has to be queued. The messages must be
+    /// routed, because an inbox rejects them after the will.
     async fn wait_for_local_connection(&self, claim: &ClaimDetails) {
         let releasing = || self.releasing.lock().iter().find(|other| other.client_id == claim.client_id).cloned();
-        let Some(previous) = self.registry.connection_of(&claim.client_id).or_else(releasing) else { return };
+        let Some(previous) = self.registry.connection_of(&claim.client_id).or_else(releasing) else {
+            if let Some(routed) = self.unrouted.pending(Some(&claim.client_id)) {
+                let _ = Box::pin(timeout(DEFERRAL_MAX, routed)).await;
+            }
+            return;
+        };
         if claim.bind_account && previous.account.username != claim.username {
             return;
         }
@@ -115,6 +121,8 @@ impl TakeoverCoordinator {
             if timeout(BACKLOG_TIMEOUT, self.wait_for_packets(&previous, false)).await.is_err() {
                 self.wait_for_packets(&previous, true).await;
             }
+            expedite_routing(&previous);
+            OptionFuture::from(self.unrouted.pending(Some(&claim.client_id))).await;
         };
         let _ = Box::pin(timeout(DEFERRAL_MAX, finished)).await;
     }
@@ -154,8 +162,8 @@ impl TakeoverCoordinator {
             return PeerReply::None;
         }
         let connection = self.registry.connection_of(client_id).filter(|present| present.epoch == claim.epoch);
-        if let Some(waits) = connection.as_ref().and_then(|connection| connection.lookup_waits.lock().take()) {
-            waits.cancel();
+        if let Some(connection) = &connection {
+            expedite_routing(connection);
         }
         let is_leaving = || match &connection {
             Some(connection) if self.registry.connection_of(client_id).is_some_and(|now| now.epoch == claim.epoch) => {
@@ -210,5 +218,12 @@ impl TakeoverCoordinator {
         }
         connection.signals.wake();
         true
+    }
+}
+
+/// Later messages wait as usual, because the new CONNECT may still fail.
+fn expedite_routing(connection: &Connection) {
+    if let Some(waits) = connection.lookup_waits.lock().take() {
+        waits.cancel();
     }
 }

@@ -47,6 +47,7 @@ use std::{
     },
     task::{Context, Poll},
 };
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
@@ -96,6 +97,8 @@ pub struct Connection {
     /// prepare a takeover cancels and removes it.
     pub(crate) lookup_waits: Mutex<Option<CancellationToken>>,
     pub waiting: WaitingPackets,
+    /// When a retained message that waits for its commit first found `lookup_waits` cancelled.
+    pub(crate) closing_with_commits: OnceLock<Instant>,
     /// True if the presence store has already ended the claim, so no release is needed.
     claim_ended: AtomicBool,
     /// True if the connection has, or has ever had, credentials that expire.
@@ -159,6 +162,7 @@ impl Connection {
             has_abandoned_publish: AtomicBool::new(false),
             lookup_waits: Mutex::default(),
             waiting: WaitingPackets::default(),
+            closing_with_commits: OnceLock::new(),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
             read_checks: None,

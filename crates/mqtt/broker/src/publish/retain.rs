@@ -162,11 +162,13 @@ impl<O: Origin> RetainedPublish<O> {
     }
 
     fn until_overdue(&self) -> impl Future<Output = ()> + use<O> {
-        let (earliest, ended) =
-            (Instant::now() + CLOSING_TIMEOUT, self.unrouted().connection_end().unwrap_or_default());
+        let (arrival, ended) = (Instant::now(), self.unrouted().connection_end().unwrap_or_default());
+        let from = self.from.connection().cloned();
         async move {
             ended.cancelled().await;
-            sleep_until(earliest).await;
+            // The messages are polled one at a time, so their timeouts must not add up.
+            let since = from.map_or(arrival, |from| *from.closing_with_commits.get_or_init(Instant::now));
+            sleep_until(since.max(arrival) + CLOSING_TIMEOUT).await;
         }
     }
 }

@@ -120,6 +120,7 @@ impl SendQueue {
             let (operations, replies, bytes) = self.next_batch(max);
             self.rounds.record_sent(&turn, operations.len());
             let encoded_bytes = bytes - operations.len() * QUEUED_OVERHEAD_BYTES;
+            let are_publishes = Vec::from_iter(operations.iter().map(|one| matches!(one, Operation::Publish(_))));
             let proposal = Proposal::with_capacity(&Step::Batch(Batch { owner, number, operations }), encoded_bytes);
             let outcome =
                 OptionFuture::from(proposal.as_ref().map(|step| steps::propose_with_retry(groups, group, step))).await;
@@ -128,6 +129,12 @@ impl SendQueue {
                 Some(StepOutcome::Batch(outcomes)) => {
                     number.0 += 1;
                     max = next_batch_limit(&outcomes);
+                    // No one learns of a stale publish, because its connection has ended.
+                    for _ in
+                        are_publishes.into_iter().zip(&outcomes).filter(|pair| matches!(pair, (true, Outcome::Stale)))
+                    {
+                        metrics::counter!("rollcall_messages_dropped_total", "reason" => "publisher_gone").increment(1);
+                    }
                     replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
                 }
                 Some(_) => {

@@ -305,11 +305,33 @@ fn a_subscriber_gets_no_outdated_value_from_a_node_that_resumes_slowly() {
             let new = c.connect(4, Connect::clean("plug"));
             let stored = new.publish_retained("status", "new", QoS::AtLeastOnce);
             c.until("the PUBACK", |_| stored.is_acked());
+            c.run(1000);
             c.thaw(5);
             c.run(300);
             c.release(commit);
             c.run(3000);
             c.expect_payloads(&watcher, &["new"])
+        });
+    }
+}
+
+#[test]
+fn a_reconnect_to_the_same_node_loses_no_message_behind_a_stalled_commit() {
+    for aborts in [false, true] {
+        passes(Setup::default(), |c: &mut Cluster| {
+            let watcher = c.connect(4, Connect::persistent("watcher"));
+            c.subscribe(&watcher, "log", QoS::AtLeastOnce);
+            let old = c.connect(5, Connect::clean("plug").will("log", "will", QoS::AtLeastOnce));
+            let commit = c.lose(Calls::of(Kind::RetainedPropose).from(5));
+            old.publish_retained("status", "old", QoS::AtMostOnce);
+            old.publish("log", "last", QoS::AtLeastOnce);
+            c.until("the proposal", |c| c.matched(commit) > 0);
+            if aborts {
+                old.abort();
+                c.run(100);
+            }
+            let _new = c.connect(5, Connect::clean("plug"));
+            c.expect_payloads(&watcher, &["last", "will"])
         });
     }
 }
