@@ -16,6 +16,7 @@ use openraft::entry::RaftEntry as _;
 use rollcall_presence::PartitionCommand;
 use rollcall_retained::{
     RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal, WritePosition,
+    WriterKey,
 };
 use rollcall_storage::{Entry, EntryPayload};
 use rollcall_test_stored_bytes::{hex, stored_in};
@@ -167,9 +168,10 @@ fn the_order_of_writes_is_stored_in_format_9_and_survives_a_snapshot() {
     let (topic, properties) = ("a".to_owned(), MessageProperties::default());
     let message = Message { topic, payload: vec![1], qos: QoS::AtLeastOnce, retain: true, properties };
     let positions = [WritePosition::of_will(Epoch(7)), WritePosition::of_publish(Epoch(7))];
-    let operations = positions.map(|position| RetainedOperation::ordered(&message, "car", position));
-    let outcomes = round_trip(9, "retained-write-order", operations.into());
-    assert_eq!(outcomes, [RetainedOutcome::Stored, RetainedOutcome::Outdated]);
+    let mut operations = Vec::from(positions.map(|position| RetainedOperation::ordered(&message, "car", position)));
+    operations.push(RetainedOperation::AdvanceWriter(WriterKey::new("car", "b"), positions[0]));
+    let outcomes = round_trip(9, "retained-write-order", operations);
+    assert_eq!(outcomes, [RetainedOutcome::Stored, RetainedOutcome::Outdated, RetainedOutcome::Stored]);
 }
 
 /// Applies the operations, and compares their entry and the resulting snapshot with the stored bytes.

@@ -20,7 +20,9 @@ impl RetainedCommand {
         let operations = self.batches.iter().flat_map(|batch| &batch.operations);
         let needed = operations.filter_map(|operation| match operation {
             RetainedOperation::Store(_) | RetainedOperation::Clear { .. } => None,
-            RetainedOperation::StoreOrdered(..) => Some(formats::RETAINED_WRITE_ORDER),
+            RetainedOperation::StoreOrdered(..) | RetainedOperation::AdvanceWriter(..) => {
+                Some(formats::RETAINED_WRITE_ORDER)
+            }
             _ => Some(formats::RETAINED_VERSIONS),
         });
         needed.max()
@@ -62,6 +64,8 @@ pub enum RetainedOperation {
     AdvanceGeneration(u64),
     /// Stores the message, or clears its topic if the payload is empty, unless its writer has a later position.
     StoreOrdered(Box<Message>, WriterKey, WritePosition),
+    /// Records the position of a write that another operation makes.
+    AdvanceWriter(WriterKey, WritePosition),
 }
 
 impl RetainedOperation {
@@ -97,7 +101,7 @@ impl RetainedOperation {
         }
     }
 
-    /// Returns the topic, which is empty for a change of the generation.
+    /// Returns the topic, which is empty if the operation changes no message.
     #[must_use]
     pub fn topic(&self) -> &str {
         match self {
@@ -105,7 +109,9 @@ impl RetainedOperation {
             | RetainedOperation::StoreDelayed(message, _)
             | RetainedOperation::StoreOrdered(message, ..) => &message.topic,
             RetainedOperation::Clear { topic } => topic,
-            RetainedOperation::NextGeneration | RetainedOperation::AdvanceGeneration(_) => "",
+            RetainedOperation::NextGeneration
+            | RetainedOperation::AdvanceGeneration(_)
+            | RetainedOperation::AdvanceWriter(..) => "",
         }
     }
 }

@@ -128,6 +128,10 @@ impl RetainedState {
                 self.versions.record_change(&message.topic);
                 self.store_or_clear(at, limits, *message)
             }
+            RetainedOperation::AdvanceWriter(writer, position) => match self.writers.admit(at, writer, position) {
+                true => RetainedOutcome::Stored,
+                false => RetainedOutcome::Outdated,
+            },
             RetainedOperation::NextGeneration => {
                 let next = self.versions.generation().saturating_add(1);
                 RetainedOutcome::Generation(self.versions.advance_to(next))

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 
-/// A write is remembered for at least this long. A node that stalls for longer than the longest lease is fenced.
+/// A write is remembered for at least one period, which outlasts the longest lease of a stalled node.
 const PERIOD_MS: u64 = 60_000;
-/// A period also ends with this many writers. Replicas must agree on both values.
+/// A period ends early with this many writers. Replicas must agree on both values.
 const PERIOD_WRITERS_MAX: usize = 1 << 18;
 
 /// The place of a write among those of its client. The node of a connection keeps the order within one position.

@@ -7,7 +7,7 @@
 
 use futures_util::future::join_all;
 use rollcall_broker::Broker;
-use rollcall_contracts::{LeaseGate, ListedMessage, RetainError, RetainedStore as _, TopicSelection};
+use rollcall_contracts::{LeaseGate, ListedMessage, RetainError, RetainedStore as _, TopicSelection, WritePosition};
 use rollcall_presence::{FeedEntry, PartitionState, Transition};
 use rollcall_raft::{Replication, next_tick};
 use rollcall_types::{ClusterTime, DisconnectReason, FeedPosition, GroupId, PartitionId, RetainedVersion, formats};
@@ -163,6 +163,8 @@ impl Repair {
         }
         let message = self.broker.wills.message_if_authorized(&entry.client_id, entry.transition.will()?);
         let Some(message) = message else { return Some(()) };
+        let position = WritePosition::of_will(entry.epoch);
+        self.replication.retained().advance_writer(entry.client_id.as_str(), &message.topic, position).await.ok()?;
         let version = RetainedVersion { generation, position: 0 };
         match self.replication.retained().store_delayed(Arc::new(message), entry.client_id.as_str(), version).await {
             Ok(true) | Err(RetainError::LimitReached | RetainError::TooLarge) => Some(()),

@@ -22,7 +22,9 @@ use rollcall_contracts::{
     RetainError, RetainedCommit, RetainedPage, RetainedPosition, RetainedPublisher, RetainedReadError, RetainedStore,
 };
 use rollcall_inbox::Fill;
-use rollcall_retained::{RetainedCursor, RetainedListing, RetainedOperation, RetainedOutcome, TopicSelection};
+use rollcall_retained::{
+    RetainedCursor, RetainedListing, RetainedOperation, RetainedOutcome, TopicSelection, WritePosition, WriterKey,
+};
 use rollcall_types::{GroupId, Message, Owner, PartitionId, RetainedVersion, formats, partition_of};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -102,6 +104,15 @@ impl RetainedClient {
         let others = (1..self.groups.topology().partitions)
             .map(|partition| self.commit(PartitionId(partition), RetainedOperation::AdvanceGeneration(generation)));
         try_join_all(others).await.is_ok().then_some(generation)
+    }
+
+    /// Makes the topic's partition reject the client's writes before this position. Does nothing before format 9.
+    pub async fn advance_writer(&self, client_id: &str, topic: &str, to: WritePosition) -> Result<(), RetainError> {
+        if !self.groups.can_write_format(formats::RETAINED_WRITE_ORDER) {
+            return Ok(());
+        }
+        let operation = RetainedOperation::AdvanceWriter(WriterKey::new(client_id, topic), to);
+        self.commit(self.partition_of(topic), operation).await.map(drop)
     }
 
     async fn commit(

@@ -44,7 +44,9 @@ pub(crate) fn retained_bytes(operation: &RetainedOperation) -> usize {
         RetainedOperation::Store(message) | RetainedOperation::StoreOrdered(message, ..) => message_bytes(message),
         RetainedOperation::Clear { topic } => FIXED_BYTES + topic.len(),
         RetainedOperation::StoreDelayed(message, _) => FIXED_BYTES + message_bytes(message),
-        RetainedOperation::NextGeneration | RetainedOperation::AdvanceGeneration(_) => FIXED_BYTES,
+        RetainedOperation::NextGeneration
+        | RetainedOperation::AdvanceGeneration(_)
+        | RetainedOperation::AdvanceWriter(..) => FIXED_BYTES,
     }
 }
 

@@ -1,7 +1,7 @@
 //! A client's write to a topic is rejected after its will, or after a write of its later connection.
 
 use crate::world::{NO_LIMITS, WIDE, apply, batch, message};
-use rollcall_retained::{RetainedBatch, RetainedOperation, RetainedState, WritePosition};
+use rollcall_retained::{RetainedBatch, RetainedOperation, RetainedState, WritePosition, WriterKey};
 use rollcall_types::{ClusterTime, Epoch, RetainedVersion};
 
 fn publish(client_id: &str, epoch: u64, topic: &str, payload: &str) -> RetainedOperation {
@@ -12,6 +12,7 @@ fn publish(client_id: &str, epoch: u64, topic: &str, payload: &str) -> RetainedO
 fn only_a_later_write_of_the_same_client_and_topic_outdates_a_write() {
     let own = |epoch, payload| publish("a", epoch, "t", payload);
     let will = |epoch| RetainedOperation::ordered(&message("t", "will"), "a", WritePosition::of_will(Epoch(epoch)));
+    let repair = RetainedOperation::AdvanceWriter(WriterKey::new("a", "t"), WritePosition::of_will(Epoch(1)));
     let delayed =
         RetainedOperation::StoreDelayed(Box::new(message("t", "old")), RetainedVersion { generation: 1, position: 0 });
     for (operations, expected) in [
@@ -21,6 +22,7 @@ fn only_a_later_write_of_the_same_client_and_topic_outdates_a_write() {
         (vec![own(3, "new"), publish("b", 1, "t", "other"), own(2, "old")], Some("other")),
         (vec![publish("a", 2, "other", "new"), own(1, "old")], Some("old")),
         (vec![own(1, "old"), will(1), own(1, "old")], Some("will")),
+        (vec![repair, own(1, "old")], None),
         (vec![will(1), own(2, "new")], Some("new")),
         (vec![RetainedOperation::NextGeneration, own(1, "new"), delayed], Some("new")),
     ] {
