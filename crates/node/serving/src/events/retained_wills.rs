@@ -164,7 +164,11 @@ impl Repair {
         let message = self.broker.wills.message_if_authorized(&entry.client_id, entry.transition.will()?);
         let Some(message) = message else { return Some(()) };
         let position = WritePosition::of_will(entry.epoch);
-        self.replication.retained().advance_writer(entry.client_id.as_str(), &message.topic, position).await.ok()?;
+        match self.replication.retained().advance_writer(entry.client_id.as_str(), &message.topic, position).await {
+            // A wrong clock made a later connection's message look older than the will.
+            Err(RetainError::Outdated) => return Some(()),
+            result => result.ok()?,
+        }
         let version = RetainedVersion { generation, position: 0 };
         match self.replication.retained().store_delayed(Arc::new(message), entry.client_id.as_str(), version).await {
             Ok(true) | Err(RetainError::LimitReached | RetainError::TooLarge) => Some(()),

@@ -106,13 +106,14 @@ impl RetainedClient {
         try_join_all(others).await.is_ok().then_some(generation)
     }
 
-    /// Makes the topic's partition reject the client's writes before this position. Does nothing before format 9.
+    /// Makes the topic's partition reject the client's writes before this position. Fails with
+    /// [`RetainError::Outdated`] if the client has written at a later one. Does nothing before format 9.
     pub async fn advance_writer(&self, client_id: &str, topic: &str, to: WritePosition) -> Result<(), RetainError> {
         if !self.groups.can_write_format(formats::RETAINED_WRITE_ORDER) {
             return Ok(());
         }
         let operation = RetainedOperation::AdvanceWriter(WriterKey::new(client_id, topic), to);
-        self.commit(self.partition_of(topic), operation).await.map(drop)
+        self.commit(self.partition_of(topic), operation).await.and_then(require_applied)
     }
 
     async fn commit(

@@ -1,10 +1,13 @@
 //! Retained messages of real groups: kept from any node, found from every node, and there when a node is gone.
 
 use crate::cluster::{Cluster, RETAINED_LIMITS, TestNode, WITHIN};
-use rollcall_contracts::{RetainError, RetainedPosition, RetainedReadError, RetainedStore as _, TopicSelection};
-use rollcall_types::{Message, MessageProperties, QoS};
+use rollcall_contracts::{
+    RetainError, RetainedPosition, RetainedPublisher, RetainedReadError, RetainedStore as _, TopicSelection,
+    WritePosition,
+};
+use rollcall_types::{Epoch, Message, MessageProperties, QoS, formats};
 use std::sync::Arc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 fn message(topic: &str, payload: &str) -> Arc<Message> {
     Arc::new(Message {
@@ -157,4 +160,18 @@ async fn a_node_that_is_not_serving_retains_no_message() {
     retained.stop_serving().await;
     assert_eq!(retained.store_message(message("a", "y"), "c".into()).await, Err(RetainError::NotServing));
     assert_eq!(found(cluster.node(1), "a").await, pairs(&[("a", "x")]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_will_repair_learns_that_a_later_connection_has_written() {
+    let cluster = Cluster::with_inboxes(1, 1, 1).await;
+    let replication = &cluster.node(1).replication;
+    timeout(WITHIN, replication.groups().until_format_adopted(formats::RETAINED_WRITE_ORDER)).await.unwrap();
+    let retained = replication.retained();
+    let publisher = RetainedPublisher { client_id: "c", position: Some(WritePosition::of_publish(Epoch(2))) };
+    retained.store_message(message("a", "new"), publisher).await.unwrap();
+    assert_eq!(retained.advance_writer("c", "a", WritePosition::of_will(Epoch(1))).await, Err(RetainError::Outdated));
+    assert_eq!(retained.advance_writer("c", "a", WritePosition::of_will(Epoch(2))).await, Ok(()));
+    assert_eq!(retained.store_message(message("a", "late"), publisher).await, Err(RetainError::Outdated));
+    assert_eq!(found(cluster.node(1), "a").await, pairs(&[("a", "new")]));
 }
