@@ -121,7 +121,6 @@ impl TakeoverCoordinator {
             if timeout(BACKLOG_TIMEOUT, self.wait_for_packets(&previous, false)).await.is_err() {
                 self.wait_for_packets(&previous, true).await;
             }
-            expedite_routing(&previous);
             OptionFuture::from(self.unrouted.pending(Some(&claim.client_id))).await;
         };
         let _ = Box::pin(timeout(DEFERRAL_MAX, finished)).await;
@@ -162,9 +161,6 @@ impl TakeoverCoordinator {
             return PeerReply::None;
         }
         let connection = self.registry.connection_of(client_id).filter(|present| present.epoch == claim.epoch);
-        if let Some(connection) = &connection {
-            expedite_routing(connection);
-        }
         let is_leaving = || match &connection {
             Some(connection) if self.registry.connection_of(client_id).is_some_and(|now| now.epoch == claim.epoch) => {
                 connection.waiting.has_disconnect()
@@ -202,8 +198,13 @@ impl TakeoverCoordinator {
 
     /// Returns true if the connection may still have waiting packets.
     fn expedite_packets(&self, connection: &Arc<Connection>, is_overdue: bool) -> bool {
-        let is_read = connection.waiting.check_socket();
-        if is_read && connection.waiting.is_empty() {
+        let is_done = connection.waiting.check_socket() && connection.waiting.is_empty();
+        // A packet may wait for the routing of earlier ones. Later messages wait as usual, because the new CONNECT may
+        // still fail.
+        if let Some(waits) = connection.lookup_waits.lock().take() {
+            waits.cancel();
+        }
+        if is_done {
             return false;
         }
         if is_overdue && !connection.waiting.is_empty() && connection.waiting.set_overdue() {
@@ -218,12 +219,5 @@ impl TakeoverCoordinator {
         }
         connection.signals.wake();
         true
-    }
-}
-
-/// Later messages wait as usual, because the new CONNECT may still fail.
-fn expedite_routing(connection: &Connection) {
-    if let Some(waits) = connection.lookup_waits.lock().take() {
-        waits.cancel();
     }
 }
