@@ -50,8 +50,7 @@ impl Call<'_> {
     /// Writes an audit record for an action that does not change the cluster state. Call this before the action, and
     /// skip the action if the record cannot be written.
     pub(crate) async fn record_audit(&self, deed: AuditAction, object: &str, detail: &str) -> Result<(), Problem> {
-        let (object, detail) = (object.to_owned(), detail.to_owned());
-        self.submit_change(Condition::Always, ManagedChange::Note { deed, object, detail }).await
+        self.submit_change(Condition::Always, ManagedChange::note(deed, object, detail)).await
     }
 
     pub(crate) fn change_request(&self, only_if: Condition, change: ManagedChange) -> AccessChangeRequest {

@@ -15,8 +15,6 @@ const CLIENTS_MAX: usize = 1_000;
 const CONCURRENCY: usize = 128;
 /// The clients that remain after this time are reported as unconfirmed.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(12);
-/// The audit log keeps no more than this of the list of client ids.
-const AUDITED_CHARACTERS_MAX: usize = 256;
 const BODY_ERROR: &str = "the body must be {\"client_ids\":[\"…\"]} with 1 to 1000 ids, and may have delete_session";
 
 /// Disconnects several clients, and optionally deletes their sessions, with one audit record.
@@ -37,8 +35,7 @@ pub(crate) async fn kick(call: &Call<'_>, request: &mut Request) -> Result<Respo
     }
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let action = if delete_session { AuditAction::DeleteSession } else { AuditAction::KickClient };
-    let named: String = client_ids.join(", ").chars().take(AUDITED_CHARACTERS_MAX).collect();
-    call.record_audit(action, &named, &format!("batch of {}", ids.len())).await?;
+    call.record_audit(action, &client_ids.join(", "), &format!("batch of {}", ids.len())).await?;
     Ok(json(StatusCode::OK, &call.in_runtime(kick_all(&*call.deps.clients, ids, delete_session)).await))
 }
 

@@ -91,6 +91,8 @@ pub const STORED_SUBSCRIPTIONS: u8 = 9;
 pub const RETAINED_WILL_FLUSHES: u8 = 9;
 /// The audit record of a batch names its resources.
 pub const AUDITED_BATCH_NAMES: u8 = 9;
+/// A truncated text in an audit record ends with an ellipsis.
+pub const AUDIT_TRUNCATION_MARKS: u8 = 9;
 /// Every takeover from another node is deferred.
 pub const DEFERRAL_WITHOUT_WILL: u8 = 9;
 /// A partition orders a client's retained writes by the epochs of its connections.

@@ -291,7 +291,8 @@ impl fmt::Display for ClusterChange {
                 write!(f, "set the offset of wall-clock time from cluster time to {ahead_ms} ms")
             }
             ClusterChange::Manage(managed) => {
-                write!(f, "{} {:?} by {:?}", managed.change.action(), managed.change.object(), managed.by.name)
+                let object = managed.change.object(formats::AUDIT_TRUNCATION_MARKS);
+                write!(f, "{} {object:?} by {:?}", managed.change.action(), managed.by.name)
             }
         }
     }

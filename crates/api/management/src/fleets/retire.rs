@@ -5,7 +5,7 @@ use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rollcall_api_model::{GivenRetirement, RetiredDevices};
-use rollcall_cluster::{AuditAction, NOTE_BYTES_MAX};
+use rollcall_cluster::AuditAction;
 use rollcall_fleets::{DeviceQuery, Retirement};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_types::ClientId;
@@ -105,8 +105,7 @@ fn select(call: &Call<'_>, given: &GivenRetirement) -> Result<(Retirement, Strin
         (count @ 1..=CLIENT_IDS_MAX, None) => {
             let texts = given.client_ids.iter().enumerate();
             let ids = texts.map(|(at, text)| path_client_id(call, text).map_err(|problem| problem.with_position(at)));
-            let mut detail = format!("{count} listed: {}", given.client_ids.join(", "));
-            detail.truncate(detail.floor_char_boundary(NOTE_BYTES_MAX));
+            let detail = format!("{count} listed: {}", given.client_ids.join(", "));
             Ok((Retirement::Listed(ids.collect::<Result<Vec<_>, Problem>>()?), detail))
         }
         _ => Err(Problem::bad_json(BODY_ERROR)),

@@ -216,8 +216,10 @@ impl AuditAction {
 /// The length at which the texts of a [`ManagedChange::Note`] are truncated. All replicas must use the same value.
 pub const NOTE_BYTES_MAX: usize = 256;
 
-fn truncate_note(text: &str) -> String {
-    text[..text.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
+/// Marks the cut, because a partial name can be another object's name.
+fn truncate_note(text: &str, format: u8) -> String {
+    let mark = if text.len() > NOTE_BYTES_MAX && format >= formats::AUDIT_TRUNCATION_MARKS { "…" } else { "" };
+    format!("{}{mark}", &text[..text.floor_char_boundary(NOTE_BYTES_MAX - mark.len())])
 }
 
 /// A password hash that `Debug` does not print.
@@ -231,6 +233,13 @@ impl std::fmt::Debug for PasswordHash {
 }
 
 impl ManagedChange {
+    /// Creates a note of bounded size. A long text keeps one character too many, so that replicas mark it as truncated.
+    #[must_use]
+    pub fn note(action: AuditAction, object: &str, detail: &str) -> Self {
+        let bounded = |text: &str| text[..text.ceil_char_boundary(NOTE_BYTES_MAX + 1)].to_owned();
+        ManagedChange::Note { deed: action, object: bounded(object), detail: bounded(detail) }
+    }
+
     /// Returns the oldest format version that can encode this change.
     #[must_use]
     pub fn format_version(&self) -> u8 {
@@ -299,7 +308,7 @@ impl ManagedChange {
 
     /// Returns the name or id of the affected object for the audit log.
     #[must_use]
-    pub fn object(&self) -> String {
+    pub fn object(&self, format: u8) -> String {
         match self {
             ManagedChange::PutUser(user) => user.username.clone(),
             ManagedChange::SetUserRole { username, .. }
@@ -322,20 +331,25 @@ impl ManagedChange {
             | ManagedChange::DeleteCertificate { id } => id.clone(),
             ManagedChange::PutRevocationList(update) => update.list.id.clone(),
             ManagedChange::Leave { node } | ManagedChange::Drain { node, .. } => node.to_string(),
-            ManagedChange::Note { object, .. } => truncate_note(object),
+            ManagedChange::Note { object, .. } => truncate_note(object, format),
             ManagedChange::PutResource(put) => put.key.to_string(),
             ManagedChange::DeleteResource(key) => key.to_string(),
-            ManagedChange::ChangeResources(batch) => truncate_note(&batch.kinds()),
+            ManagedChange::ChangeResources(batch) => truncate_note(&batch.kinds(), format),
             ManagedChange::ImportUsers(import) => {
                 import.users.first().map(|user| user.username.clone()).unwrap_or_default()
             }
-            ManagedChange::ImportPolicies(import) => truncate_note(&import.prefix),
+            ManagedChange::ImportPolicies(import) => truncate_note(&import.prefix, format),
             ManagedChange::DeleteUsers(names) => {
-                truncate_note(&names.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
+                truncate_note(&names.iter().map(String::as_str).collect::<Vec<_>>().join(", "), format)
             }
-            ManagedChange::ChangeUsers(batch) => truncate_note(&batch.usernames().collect::<Vec<_>>().join(", ")),
+            ManagedChange::ChangeUsers(batch) => {
+                truncate_note(&batch.usernames().collect::<Vec<_>>().join(", "), format)
+            }
             ManagedChange::SetPolicies(PolicySet { policies, .. }) | ManagedChange::ReplacePolicies(policies) => {
-                truncate_note(&policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>().join(", "))
+                truncate_note(
+                    &policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>().join(", "),
+                    format,
+                )
             }
         }
     }
@@ -361,9 +375,9 @@ impl ManagedChange {
                 token.remark,
                 // Two people can have the same name.
                 token.sign_in.as_ref().map(|person| format!(" subject {:?}", person.subject)).unwrap_or_default(),
-                truncate_note(&token.restriction.to_string())
+                truncate_note(&token.restriction.to_string(), format)
             ),
-            ManagedChange::Note { detail, .. } => truncate_note(detail),
+            ManagedChange::Note { detail, .. } => truncate_note(detail, format),
             ManagedChange::RegisterAuthority { authority, .. } => format!("{:?}", authority.common_name),
             ManagedChange::SetAuthorityActive { active, .. } => if *active { "ACTIVE" } else { "INACTIVE" }.to_owned(),
             ManagedChange::RegisterCertificate { certificate, .. } => {
@@ -372,9 +386,9 @@ impl ManagedChange {
             ManagedChange::SetCertificateState { state, .. } => state.name().to_owned(),
             ManagedChange::PutRevocationList(update) => {
                 let number = update.list.number.as_deref().unwrap_or("none");
-                truncate_note(&format!("number {number}, issuer {:?}", update.list.issuer_name))
+                truncate_note(&format!("number {number}, issuer {:?}", update.list.issuer_name), format)
             }
-            ManagedChange::ChangeResources(batch) => truncate_note(&batch.summary(format)),
+            ManagedChange::ChangeResources(batch) => truncate_note(&batch.summary(format), format),
             ManagedChange::ImportUsers(import) => {
                 let mode = if import.replace { ", replacing passwords" } else { "" };
                 format!("{} users{mode}", import.users.len())
@@ -384,7 +398,7 @@ impl ManagedChange {
             ManagedChange::SetPolicies(set) if set.policies.len() == 1 => "1 policy".to_owned(),
             ManagedChange::SetPolicies(set) => format!("{} policies", set.policies.len()),
             ManagedChange::ReplacePolicies(policies) => format!("a list of {}", policies.len()),
-            ManagedChange::ChangeUsers(batch) => truncate_note(&batch.summary()),
+            ManagedChange::ChangeUsers(batch) => truncate_note(&batch.summary(), format),
             ManagedChange::DeleteUsers(names) if names.len() == 1 => "1 user".to_owned(),
             ManagedChange::DeleteUsers(names) => format!("{} users", names.len()),
             ManagedChange::PutResource(_)

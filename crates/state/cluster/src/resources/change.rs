@@ -82,8 +82,8 @@ impl ResourceBatch {
         let mut summary = format!("{puts} put, {} deleted", self.0.len() - puts);
         if format >= formats::AUDITED_BATCH_NAMES {
             summary.extend(self.0.iter().map(|(_, change)| {
-                let verb = if change.as_put().is_some() { "put" } else { "deleted" };
-                format!("; {verb} {}/{}", change.key().kind, change.key().name)
+                let action = if change.as_put().is_some() { "put" } else { "deleted" };
+                format!("; {action} {}/{}", change.key().kind, change.key().name)
             }));
         }
         summary

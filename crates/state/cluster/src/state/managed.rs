@@ -21,7 +21,8 @@ impl ClusterState {
         if !only_if.is_met_by(self.tag_of(&change)) {
             return Err(ClusterRefusal::ConditionFailed);
         }
-        let described = (change.action(), change.object(), change.detail(self.format_version_in_use()));
+        let format = self.format_version_in_use();
+        let described = (change.action(), change.object(format), change.detail(format));
         let outcome = self.apply_managed_change(change)?;
         if outcome == ClusterOutcome::Done {
             self.access.append_audit_record(self.real_now(), by, request, described);

@@ -316,6 +316,22 @@ fn audit_records_have_actor_and_time_but_no_secrets() {
 }
 
 #[test]
+fn a_truncated_audit_text_is_marked_from_format_9() {
+    let note = |text: &str| ManagedChange::note(AuditAction::KickClient, text, text);
+    let fits = "ä".repeat(NOTE_BYTES_MAX / 2);
+    assert_eq!(note(&fits).object(9), fits);
+
+    let long = note(&fits.repeat(100));
+    assert_eq!(long, note(&format!("{fits}ä")), "the proposal is bounded");
+    assert_eq!([long.object(8), long.detail(8)], [fits.as_str(); 2]);
+    let marked = format!("{}…", "ä".repeat(NOTE_BYTES_MAX / 2 - 2));
+    assert_eq!([long.object(9), long.detail(9)], [marked.as_str(); 2]);
+
+    let users = ManagedChange::DeleteUsers((100..200).map(|n| format!("sensor-{n}")).collect());
+    assert!(users.object(9).ends_with("sensor-120, s…"));
+}
+
+#[test]
 fn an_audit_note_changes_only_the_audit_log_and_is_truncated() {
     let mut cluster = Cluster::new();
     let before = cluster.state.clone();
