@@ -1,4 +1,4 @@
-//! The rules of the command line that clap cannot express: the default `list`, and aliases that imply a unit.
+//! The rules of the command line that clap cannot express: the default `list`, early options, and aliases with a unit.
 
 pub(crate) mod help;
 #[cfg(test)]
@@ -50,6 +50,9 @@ const NUMERIC_FLAGS: [(&[&str], &str, &str, &str); 16] = [
 
 /// Rewrites a command line, which starts with the program's name, to the form that `root` parses.
 pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
+    if let Some(index) = words.get(1).and_then(|noun| subcommand_after_options(root.find_subcommand(noun)?, &words)) {
+        words[2..=index].rotate_right(1);
+    }
     let word = |index: usize| words.get(index).map(|word| word.to_string_lossy().into_owned());
     let (noun, next) = (word(1).unwrap_or_default(), word(2));
     let lacks_subcommand = next.as_deref().is_none_or(|next| next.starts_with("--") && next != "--help");
@@ -63,6 +66,29 @@ pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsStrin
     }
     replace_numeric_flags(&noun, &mut words);
     words
+}
+
+/// Returns the position of a subcommand that follows its own options, as in `fleets --json list`.
+fn subcommand_after_options(noun: &Command, words: &[OsString]) -> Option<usize> {
+    // Elsewhere, the word may be an argument of `list`, or the options may belong to the noun.
+    if !implies_list(noun, &words[2..]) {
+        return None;
+    }
+    (3..words.len())
+        .find(|&index| noun.find_subcommand(&words[index]).is_some_and(|one| are_options(one, &words[2..index])))
+}
+
+fn are_options(command: &Command, words: &[OsString]) -> bool {
+    let mut words = words.iter().map(|word| word.to_string_lossy());
+    while let Some(word) = words.next() {
+        let Some(name) = word.strip_prefix("--").and_then(|rest| rest.split('=').next()) else { return false };
+        let Some(option) = command.get_arguments().find(|one| one.get_long() == Some(name)) else { return false };
+        let needs_value = option.get_action().takes_values() && !option.is_require_equals_set() && !word.contains('=');
+        if needs_value && words.next().is_none() {
+            return false;
+        }
+    }
+    true
 }
 
 fn replace_subcommand(noun: &Command, words: &mut Vec<OsString>) {
