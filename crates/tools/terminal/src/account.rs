@@ -4,7 +4,7 @@ use crate::{failure::Failure, output};
 use clap::Args;
 use rollcall_client::http::basic;
 use rollcall_text_files::{SecretFile, secret_warning};
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::OnceLock};
 
 #[derive(Args, Debug)]
 pub struct AccountArguments {
@@ -17,6 +17,9 @@ pub struct AccountArguments {
     /// File that contains the password, used if no password is given.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_PASSWORD_FILE")]
     pub password_file: Option<PathBuf>,
+    /// The file can be a pipe, which cannot be read twice.
+    #[arg(skip)]
+    cached_password: OnceLock<Option<String>>,
 }
 
 impl AccountArguments {
@@ -28,6 +31,9 @@ impl AccountArguments {
 
     /// Returns the given password, or else the one in the password file.
     pub fn read_password(&self) -> Result<Option<String>, Failure> {
+        if let Some(password) = self.cached_password.get() {
+            return Ok(password.clone());
+        }
         let password = match (&self.password, &self.password_file) {
             (None, Some(file)) => Some(
                 // A bootstrap user has the password that the node has read from such a file.
@@ -40,6 +46,6 @@ impl AccountArguments {
         if let Some(problem) = password.as_deref().and_then(secret_warning) {
             output::print_stderr(format_args!("warning: the password {problem}"));
         }
-        Ok(password)
+        Ok(self.cached_password.get_or_init(|| password).clone())
     }
 }
