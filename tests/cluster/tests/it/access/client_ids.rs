@@ -92,6 +92,12 @@ fn labels_need_no_keys_and_keys_come_with_a_warning() {
     assert!(!import("client_id,property.site\nkeyed,a\nplain,b", &["--keyless"]).contains("warning"));
     assert_eq!(["keyed", "plain"].map(connects), [false, true]);
 
+    let models = "client_id,property.model\nplain,x";
+    assert!(import(models, &["--keyless", "--dry-run"]).contains(r#"such as "site" of "plain""#));
+    assert!(!import(models, &["--keyless", "--merge"]).contains("warning"));
+    assert!(run(&["show", "plain"]).contains("site=b, model=x"));
+    assert!(import(models, &["--keyless"]).contains("1 identity loses properties"));
+
     let exported = run(&["export", "-"]);
     run(&["remove", "plain"]);
     assert!(import(&exported, &[]).contains("1 created, 0 updated"));

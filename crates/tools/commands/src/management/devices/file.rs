@@ -5,10 +5,11 @@ use rollcall_api_model::{GivenIdentity, UserProperty};
 use rollcall_identities::{DeviceKey, validate_properties};
 use rollcall_text_files::{Table, column_key, spreadsheet_artifact};
 use serde::Deserialize;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 const CLIENT_ID_COLUMNS: [&str; 2] = ["clientid", "deviceid"];
 const COLUMNS_HINT: &str = "the columns are client_id, primary_key, secondary_key, enabled and property.NAME";
+const PROPERTIES_HINT: &str = r#"write properties as [{"name":"site","value":"oslo"}]"#;
 /// The check stops after this many errors.
 const ERRORS_MAX: usize = 20;
 
@@ -45,9 +46,10 @@ pub(super) struct Upload {
     pub(super) body: Vec<u8>,
     /// The number of lines for which a new identity would get random keys.
     pub(super) generating: usize,
+    pub(super) has_properties: bool,
     keyless: bool,
     lines: usize,
-    line_of_client: HashMap<String, usize>,
+    pub(super) line_of_client: BTreeMap<String, usize>,
 }
 
 impl Upload {
@@ -74,6 +76,10 @@ impl Upload {
         self.line_of_client.len()
     }
 
+    pub(super) fn lines(&self) -> impl Iterator<Item = &[u8]> {
+        self.body.split(|byte| *byte == b'\n')
+    }
+
     fn add(&mut self, number: usize, line: Line) -> Result<(), String> {
         line.validate().map_err(|error| format!("line {number}: {error}"))?;
         if let Some(first) = self.line_of_client.insert(line.client_id.clone(), number) {
@@ -85,6 +91,7 @@ impl Upload {
         let has_no_key = primary_key.is_none() && secondary_key.is_none();
         let keyless = keyless.or((self.keyless && has_no_key).then_some(true));
         self.generating += usize::from(has_no_key && keyless != Some(true));
+        self.has_properties |= properties.is_some();
         let identity = GivenIdentity {
             client_id: Some(client_id),
             enabled,
@@ -120,7 +127,10 @@ fn parse_json(number: usize, text: &str) -> Result<(usize, Line), String> {
     // The parser's own message may quote a key.
     serde_json::from_str(text.trim_start_matches('\u{feff}')).map(|line| (number, line)).map_err(|error| {
         let fields = "client_id and optionally enabled, keyless, primary_key, secondary_key and properties";
-        format!("line {number}, column {}: each line must be one JSON object with {fields}", error.column())
+        format!(
+            "line {number}, column {}: each line must be one JSON object with {fields}; {PROPERTIES_HINT}",
+            error.column()
+        )
     })
 }
 

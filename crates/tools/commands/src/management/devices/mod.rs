@@ -1,6 +1,7 @@
 //! Implements `rollcall devices`, which manages device identities.
 
 mod file;
+mod properties;
 pub(super) mod transfer;
 
 use super::{Api, Method, arguments::ManagementArguments, received::Received};
@@ -47,7 +48,8 @@ pub enum DevicesCommand {
     /// Create or update identities from a CSV or JSON Lines file.
     ///
     /// A CSV file needs the column client_id, and may have primary_key, secondary_key, enabled and property.NAME. An empty
-    /// cell keeps the stored value, and a new identity gets random keys. The whole file is checked before the upload.
+    /// cell keeps the stored value, but without `--merge` a row with any property replaces all properties. A new identity
+    /// gets random keys. The whole file is checked before the upload.
     Import(ImportArguments),
     /// Write all identities with their keys as JSON Lines. The audit log records this.
     Export(ExportArguments),

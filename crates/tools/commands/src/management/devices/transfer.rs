@@ -1,6 +1,6 @@
 //! Implements `rollcall devices import` and `rollcall devices export`.
 
-use super::file::Upload;
+use super::{file::Upload, properties::Omissions};
 use crate::{
     management::{Api, arguments::ManagementArguments, received::Received},
     partial_file::PartialFile,
@@ -31,12 +31,15 @@ pub struct ImportArguments {
     /// The file, or `-` for standard input.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Only check the file.
+    /// Only check the file, and compare its properties with the stored ones.
     #[arg(long)]
     dry_run: bool,
     /// Generate no keys, to label devices that log in with a password or a certificate. Stored keys stay.
     #[arg(long)]
     keyless: bool,
+    /// Keep the stored properties that a row omits.
+    #[arg(long)]
+    merge: bool,
     #[command(flatten)]
     api: ManagementArguments,
 }
@@ -80,9 +83,25 @@ fn read_and_check(path: &Path, keyless: bool) -> Result<Upload, Failure> {
     })
 }
 
+/// Only a merge depends on the stored identities. A dry run must also work without a cluster.
+fn merge_or_warn(upload: &mut Upload, api: Result<Api, Failure>, merge: bool) -> Result<(), Failure> {
+    match api.and_then(|api| Omissions::read(upload, &api)) {
+        omissions if merge => upload.body = omissions?.merged_body(upload)?,
+        Ok(omissions) => print_warnings(omissions.warning().as_slice()),
+        Err(failure) => {
+            let cause = failure.messages().join("; ");
+            print_warnings(&[format!("cannot check whether the file removes stored properties: {cause}")]);
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
-    let (upload, as_json) = (read_and_check(&arguments.file, arguments.keyless)?, arguments.api.json);
+    let (mut upload, as_json) = (read_and_check(&arguments.file, arguments.keyless)?, arguments.api.json);
     if arguments.dry_run {
+        if upload.has_properties {
+            merge_or_warn(&mut upload, Api::new(&arguments.api), arguments.merge)?;
+        }
         let count = upload.count();
         if upload.generating > 0 {
             print_warnings(&[format!(
@@ -93,12 +112,15 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
         }
         return output::print_result(as_json, &json!({ "valid": count }), format_args!("{count} identities are valid"));
     }
+    let api = streaming_api(&arguments.api)?;
+    if upload.has_properties {
+        merge_or_warn(&mut upload, Ok(api.clone()), arguments.merge)?;
+    }
     let bytes = upload.body.len() as u64;
     // The bar is hidden unless standard error is a terminal.
     let progress = ProgressBar::new(bytes);
     let mut body = progress.wrap_read(&upload.body[..]);
-    let response =
-        streaming_api(&arguments.api)?.post_file("device-identities", bytes, SendBody::from_reader(&mut body));
+    let response = api.post_file("device-identities", bytes, SendBody::from_reader(&mut body));
     progress.finish_and_clear();
     let totals: Received<Imported> =
         serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))?;
