@@ -78,7 +78,10 @@ fn variable_problem(rule: &RuleStatement, path: &[Segment]) -> Option<(&'static 
         .outputs()
         .any(|(output, expression)| first_key(output) == name && expression.as_path() != path.get(..1));
     (is_renamed || (rule.parsed.topic_is_filter() && matches!(name, "topic" | "qos"))).then(|| {
-        ("ambiguous_name", format!("is not the {name} in the rule's output; for that, use ${{payload.{name}}}"))
+        (
+            "ambiguous_name",
+            format!("can differ from the {name} in the rule's output; for that, use ${{payload.{name}}}"),
+        )
     })
 }
 
