@@ -109,6 +109,7 @@ declare namespace Api {
     "rule": string;
   };
   type AlertWebhook = {
+    "problem"?: string | null;
     "rule": string;
     "url": string;
   };

@@ -49,4 +49,7 @@ pub struct AlertWebhook {
     pub rule: String,
     /// Only role `admin` reads the path and query.
     pub url: String,
+    /// The setting of its sink or rule that keeps all alerts from the webhook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }

@@ -6,7 +6,7 @@ import { isLimitedToFleets } from "../../api/session.js";
 import { href } from "../../router.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { NONE, duration } from "../../ui/format.js";
-import { Button, Card, whenLoaded } from "../../ui/parts.js";
+import { Button, Card, Notice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { toast } from "../../ui/toast.js";
@@ -25,6 +25,7 @@ const webhookCell = (webhook) => (webhook ? html`
   <div class="row">
     <a href=${href("sinks", webhook.rule)}>${webhook.url.split(/[/?]/)[2]}</a>
     <${Button} needs="admin" aria-label="Test the webhook of ${webhook.rule}" onClick=${() => sendTest(webhook.rule)}>Test<//>
+    ${webhook.problem && html`<${Notice} tone="warn">The webhook receives none of these alerts, because ${webhook.problem}.<//>`}
   </div>` : NONE);
 
 /** @param {Api.AlertRule} rule */

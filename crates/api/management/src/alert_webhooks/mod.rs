@@ -4,6 +4,8 @@ mod draft;
 mod notification;
 mod parts;
 
+pub(crate) use notification::delivery_problem;
+
 use crate::{
     call::Call,
     condition,
@@ -24,7 +26,7 @@ use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_resources::{AlertRuleKind, DynResourceKind, ResourceKind as _, RuleKind, SinkKind, decode_json};
 use serde_json::Value;
 
-fn has_webhook(resources: &Resources, name: &str) -> bool {
+pub(crate) fn has_webhook(resources: &Resources, name: &str) -> bool {
     parts::keys(name).iter().all(|key| parts::is_part(resources, key))
 }
 
@@ -55,7 +57,7 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, DetailedProblem> 
     let sinks = ResourceOperations::new(call, &kind).list().map_err(|error| DetailedProblem::of(error, &kind, ""))?;
     let webhooks = sinks.into_iter().filter(|sink| has_webhook(&resources, &sink.body.name)).map(|sink| {
         let url = sink.body.fields.get("url").and_then(Value::as_str).unwrap_or_default().to_owned();
-        AlertWebhook { rule: sink.body.name, url }
+        AlertWebhook { problem: delivery_problem(&resources, &sink.body.name), rule: sink.body.name, url }
     });
     Ok(json(StatusCode::OK, &AlertWebhooks { webhooks: webhooks.collect() }))
 }

@@ -1,5 +1,6 @@
 //! Sends a test notification through a webhook's rule and sink, which need not be stored yet.
 
+use super::parts;
 use crate::{
     call::Call,
     integration,
@@ -23,6 +24,29 @@ fn body<T: DeserializeOwned>(resources: &Resources, kind: &str, name: &str) -> O
     serde_json::from_str(&resources.get(&ResourceKey::new(kind, name))?.content.body.0).ok()
 }
 
+/// Returns the setting that keeps all alerts from a webhook.
+pub(crate) fn delivery_problem(resources: &Resources, name: &str) -> Option<String> {
+    resources.get(&ResourceKey::new(AlertRuleKind::PATH, name))?;
+    let rule: RuleSettings = body(resources, RuleKind::PATH, name)?;
+    let sink: Value = body(resources, SinkKind::PATH, name)?;
+    if sink["enabled"] == false || !rule.enabled {
+        return Some(format!("{} {name:?} is disabled", if rule.enabled { "sink" } else { "rule" }));
+    }
+    selects_another_rule(name, &rule.sql)
+        .then(|| format!("the statement of rule {name:?} selects another alert rule; write {}", parts::condition(name)))
+}
+
+/// A renamed or copied webhook keeps the old name in its statement. A test event cannot show that, because a user's own
+/// condition may reject it too.
+fn selects_another_rule(name: &str, sql: &str) -> bool {
+    let compact = |text: &str| text.split_whitespace().collect::<String>().replace("where", "WHERE");
+    let contains = |part: &str| compact(sql).contains(&compact(part));
+    let mut words = sql.split(|c: char| c.is_whitespace() || "()".contains(c));
+    contains(parts::CONDITION_START)
+        && !contains(&parts::condition(name))
+        && !words.any(|word| word.eq_ignore_ascii_case("OR"))
+}
+
 /// If the notification is not delivered, the error ends with `consequence`.
 pub(super) async fn send(
     call: &Call<'_>,
@@ -37,8 +61,8 @@ pub(super) async fn send(
     let rule: RuleSettings = body(resources, RuleKind::PATH, name).ok_or(INVALID_RESOURCE)?;
     let sink: SinkSettings = body(resources, SinkKind::PATH, name).ok_or(INVALID_RESOURCE)?;
     let sink = SinkKind::compile(vec![(name.to_owned(), sink)]).remove(name).ok_or(INVALID_RESOURCE)?;
-    if !sink.enabled || !rule.enabled {
-        return Err(failed(format!("{} {name:?} is disabled", if sink.enabled { "rule" } else { "sink" })));
+    if let Some(problem) = delivery_problem(resources, name) {
+        return Err(failed(problem));
     }
     let record = record(name, &alert_rule, &rule).map_err(failed)?;
     let object = format!("{}/{name}", SinkKind::PATH);
@@ -69,7 +93,7 @@ fn record(name: &str, alert_rule: &Value, rule: &RuleSettings) -> Result<Record,
     let statement = RuleStatement::compile(&rule.sql, rule.dialect, name).map_err(|error| error.to_string())?;
     let result = test_statement(&statement, record.clone(), true).map_err(|error| error.to_string())?;
     if result.rejected_by.is_some() {
-        return Err(format!("the statement of rule {name:?} does not select it"));
+        return Err(format!("the statement of rule {name:?} does not select the event alert.test of {CLIENT_ID}"));
     }
     if let Some(output) = result.records.first() {
         Arc::make_mut(&mut record.message).payload = output.to_string().into_bytes();
@@ -79,7 +103,23 @@ fn record(name: &str, alert_rule: &Value, rule: &RuleSettings) -> Result<Record,
 
 #[cfg(test)]
 mod tests {
-    use super::{super::parts, *};
+    use super::*;
+
+    #[test]
+    fn a_renamed_webhook_is_found_but_a_users_condition_is_not_reported() {
+        for (name, suffix, expected) in [
+            ("old", "", false),
+            ("new", "", true),
+            ("old", " AND payload.clientid = 'bus-1'", false),
+            ("new", " AND payload.clientid = 'bus-1'", true),
+            ("new", " OR payload.fleet = 'trucks'", false),
+        ] {
+            let mut rule: RuleSettings = serde_json::from_value(parts::rule("old")).unwrap();
+            rule.sql.push_str(suffix);
+            assert_eq!(selects_another_rule(name, &rule.sql), expected, "{name}{suffix}");
+            assert_eq!(selects_another_rule(name, &rule.sql.replace(" = ", "=")), expected, "{name}{suffix}");
+        }
+    }
 
     #[test]
     fn a_rule_selects_only_its_own_alerts_even_if_its_name_is_sql() {

@@ -13,6 +13,7 @@ const FIELDS: &str = "event alert_id fleet rule kind clientid message reason sin
 /// `message` is the same in both events of an alert, so a reader needs this one.
 const TEXT: &str = "CASE payload.event WHEN 'alert.cleared' \
                     THEN concat('Cleared (', payload.reason, '): ', payload.message) ELSE payload.message END AS text";
+pub(super) const CONDITION_START: &str = "WHERE payload.rule = '";
 
 pub(super) fn keys(name: &str) -> [ResourceKey; 2] {
     [SinkKind::PATH, RuleKind::PATH].map(|kind| ResourceKey::new(kind, name))
@@ -37,10 +38,15 @@ pub(super) fn sink(stored: Map<String, Value>, webhook: &GivenWebhook) -> Value 
     sink
 }
 
+/// Returns the SQL condition that selects the alerts of one alert rule.
+pub(super) fn condition(name: &str) -> String {
+    format!("{CONDITION_START}{}'", name.replace('\'', "''"))
+}
+
 pub(super) fn rule(name: &str) -> Value {
     let outputs: Vec<String> = FIELDS.split_whitespace().map(|field| format!("payload.{field} AS {field}")).collect();
-    let (outputs, literal) = (outputs.join(", "), name.replace('\'', "''"));
-    let sql = format!("SELECT {TEXT}, {outputs} FROM \"$rollcall-alerts/#\" WHERE payload.rule = '{literal}'");
+    let (outputs, condition) = (outputs.join(", "), condition(name));
+    let sql = format!("SELECT {TEXT}, {outputs} FROM \"$rollcall-alerts/#\" {condition}");
     json!({"sql": sql, "dialect": "rollcall", "sinks": [name], "remark": REMARK})
 }
 

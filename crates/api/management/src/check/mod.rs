@@ -12,6 +12,7 @@ mod openings;
 pub(crate) mod patterns;
 pub(crate) mod resources;
 mod revocations;
+mod webhooks;
 
 pub(crate) use change_set::ChangeSet;
 
@@ -98,6 +99,7 @@ fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
         findings.extend(patterns::of_policies(&after));
     }
     findings.extend(resources::of_settings(changes));
+    findings.extend(webhooks::of(changes));
     findings
 }
 

@@ -1,6 +1,7 @@
 //! Finds the resources that mislead, and the data that a change of resources cuts off or deletes.
 
-use super::{ChangeSet, Live, QUERIES_IN_FLIGHT_MAX, not_checked, patterns, quoted};
+use super::{ChangeSet, Live, QUERIES_IN_FLIGHT_MAX, change_set::Versions, not_checked, patterns, quoted};
+use crate::alert_webhooks::has_webhook;
 use futures_util::{StreamExt as _, stream};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{ResourceKey, Resources};
@@ -67,15 +68,18 @@ fn of_stopped_rule(changes: &ChangeSet, key: &ResourceKey) -> Option<ChangeFindi
 pub(super) async fn of_deletions(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
     let mut checks = Vec::new();
     for key in &changes.resource_keys {
-        if let (None, Some(body)) = (changes.resources.after.get(key), body_of(&changes.resources.before, key)) {
-            checks.push(of_deletion(live, key, body));
+        let Some(body) = body_of(&changes.resources.before, key) else { continue };
+        // Any edit of an alert rule deletes it and creates a new one.
+        let is_replaced = |after: Value| key.kind == AlertRuleKind::PATH && after != body;
+        if body_of(&changes.resources.after, key).is_none_or(is_replaced) {
+            checks.push(of_deletion(live, changes, key, body));
         }
     }
     let found: Vec<_> = stream::iter(checks).buffered(QUERIES_IN_FLIGHT_MAX).collect().await;
     found.into_iter().flatten().collect()
 }
 
-async fn of_deletion(live: &Live, key: &ResourceKey, body: Value) -> Option<ChangeFinding> {
+async fn of_deletion(live: &Live, changes: &ChangeSet, key: &ResourceKey, body: Value) -> Option<ChangeFinding> {
     let (code, what, fate, count) = match key.kind.as_str() {
         HistoryKind::PATH => {
             return Some(about(key, "history_deleted", "turning the history off deletes its messages and connections"));
@@ -94,7 +98,15 @@ async fn of_deletion(live: &Live, key: &ResourceKey, body: Value) -> Option<Chan
             let open = fleet.map(|fleet| {
                 fleet.rules.get(&key.name).map_or(0, |rule| rule.device_alerts.open + rule.fleet_alerts.open)
             });
-            ("alerts_cleared", "its open alerts", "are cleared", open)
+            let Versions { before, after } = &changes.resources;
+            let fate = if has_webhook(before, &key.name) && !has_webhook(after, &key.name) {
+                "are cleared, but its webhook is not notified"
+            } else if after.get(key).is_some() {
+                "are cleared, and raised again if they still apply"
+            } else {
+                "are cleared"
+            };
+            ("alerts_cleared", "its open alerts", fate, open)
         }
         _ => return None,
     };

@@ -52,6 +52,16 @@ impl Api {
     pub(super) fn quiet(&self) -> Api {
         Api { findings: FindingLog { is_quiet: true, ..FindingLog::default() }, ..self.clone() }
     }
+
+    pub(super) fn dry_run_put(
+        &self,
+        arguments: &ManagementArguments,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Result<(), Failure> {
+        print_dry_run(arguments, &self.quiet().send(Method::Put, &format!("{DRY_RUN_PREFIX}{path}"), headers, body)?)
+    }
 }
 
 pub(super) fn print(findings: &[ChangeFinding]) {
@@ -70,8 +80,7 @@ pub(super) fn dry_run_put(
     headers: &[(&str, &str)],
     body: &str,
 ) -> Result<(), Failure> {
-    let api = Api::new(arguments)?.quiet();
-    print_dry_run(arguments, &api.send(Method::Put, &format!("{DRY_RUN_PREFIX}{path}"), headers, body)?)
+    Api::new(arguments)?.dry_run_put(arguments, path, headers, body)
 }
 
 pub(super) fn dry_run_delete(arguments: &ManagementArguments, path: &str) -> Result<(), Failure> {

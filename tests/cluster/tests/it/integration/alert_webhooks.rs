@@ -4,6 +4,7 @@ use super::{get, http_target, put, take};
 use crate::common::{cli, outcome};
 use rollcall_test_cluster::{Cluster, Options, config::ADMIN, formats::await_format_8};
 use serde_json::{Value, json};
+use std::io::Write as _;
 
 #[test]
 fn one_command_sends_offline_alerts_to_a_webhook() {
@@ -36,6 +37,9 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     run(&format!("{set} --header X-Key:hidden"), 0, "accepted a test notification");
     assert_eq!(received(2), ["Test of alert rule down", "truck-1: offline for 1 s"]);
     assert!(!get(&cluster, 0, "sinks/down").to_string().contains("hidden"));
+    run("set down --fleet trucks --offline-for 1h --dry-run", 0, "its open alerts (1) are cleared, and raised again");
+    run("remove down --dry-run", 0, "its webhook is not notified");
+    run(&format!("{set} --header X-Other:1 --dry-run"), 0, "not given again (1) are removed");
     // A repetition keeps the header and the open alert, and sends no test.
     run(&set, 0, "is stored\n");
     let _truck = cluster.connect(2, "truck-1");
@@ -46,6 +50,25 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     run("show down", 0, "pending, 0 dead letters");
     run("test down", 0, "accepted");
     assert_eq!(received(1), ["Test of alert rule down"]);
+
+    // The command sends several requests, but a pipe can be read only once.
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(ADMIN.1.as_bytes()).unwrap();
+    drop(writer);
+    let words = ["alerts", "set", "down", "--fleet=trucks", "--offline-for=1h", "--password-file=/dev/stdin"];
+    let (exit, text) =
+        outcome(cli(&cluster, (0, ADMIN), &words).env_remove("ROLLCALL_PASSWORD").stdin(reader).output());
+    assert_eq!(exit, Some(0), "{text}");
+
+    // A webhook that can receive nothing does not look healthy.
+    let mut rule = get(&cluster, 0, "rules/down");
+    rule["enabled"] = json!(false);
+    put(&cluster, "rules/down", &rule);
+    run("show down", 0, "receives none of these alerts, because rule");
+    run("set down --fleet trucks --offline-for 1h", 0, "receives none of these alerts, because rule");
+    run("mute service --fleet trucks", 0, "is stored");
+    run("set down --fleet trucks --offline-for 1h", 0, "hold back its alerts: service");
+    run("show down --json", 0, r#""mutes":["service"]"#);
 
     run("set down --fleet trucks --offline-for 1h --no-webhook", 0, "is stored");
     run("test down", 1, "404");

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     management::{
-        Api,
+        Api, CONNECTION_TEST_TIMEOUT,
         arguments::{Change, ListArguments, ManagementArguments},
         duration::{format_seconds, parse_seconds},
         listing::Listing,
@@ -179,12 +179,21 @@ fn rules(arguments: &ManagementArguments) -> Result<(), Failure> {
 
 fn set(arguments: &RuleArguments, dry_run: bool) -> Result<(), Failure> {
     let setup = arguments.destination.setup(arguments.body(), arguments.selector.body()?)?;
-    arguments.destination.reject_leftover(&arguments.rule)?;
+    let NameArguments { name, api } = &arguments.rule;
+    let node = if setup.is_some() { Api::streaming(api, CONNECTION_TEST_TIMEOUT) } else { Api::new(api) }?;
+    arguments.destination.reject_leftover(&node, name)?;
     let result = match setup {
-        Some(setup) => webhook::set_up(&arguments.rule, setup, dry_run),
-        None => RULES.put(&arguments.rule, arguments.body(), dry_run),
+        Some(setup) => webhook::set_up(&node, &arguments.rule, setup, dry_run),
+        None => RULES.put_with(&node, &arguments.rule, arguments.body(), dry_run),
     };
-    result.map_err(|failure| arguments.with_option(failure))
+    result.map_err(|failure| arguments.with_option(failure))?;
+    let mut rule = arguments.body();
+    rule["name"] = json!(name);
+    let mutes = mutes_of(&rule, &node.read("alert-mutes").unwrap_or_default()).join(", ");
+    if !mutes.is_empty() && !api.json {
+        output::print_stderr(format_args!("note: these mutes hold back its alerts: {}", output::printable(&mutes)));
+    }
+    Ok(())
 }
 
 fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
@@ -192,7 +201,13 @@ fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
     let mut rule = Value::Object(node.read(&RULES.path_of(name))?);
     // An older node has no such list, and a token that is limited to fleets cannot read it.
     if let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") {
-        rule["webhook"] = json!(webhooks.iter().find(|one| one.rule == *name).map(|one| &one.url));
+        let webhook = webhooks.iter().find(|one| one.rule == *name);
+        rule["webhook"] = json!(webhook.map(|one| &one.url));
+        rule["webhook_problem"] = json!(webhook.and_then(|one| one.problem.as_ref()));
+    }
+    let mutes = mutes_of(&rule, &node.read("alert-mutes").unwrap_or_default());
+    if !mutes.is_empty() {
+        rule["mutes"] = json!(mutes);
     }
     let path = format!("sinks/{}/status", encode_segment(name));
     let status = rule["webhook"].is_string().then(|| node.read::<SinkStatus>(&path));
@@ -204,9 +219,24 @@ fn show(NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
     }
     let mut rows = vec![cells(&[&"name", name]), cells(&[&"fleet", &text(&rule["fleet"])])];
     rows.push(cells(&[&"condition", &condition(&rule)]));
+    rows.extend((!mutes.is_empty()).then(|| cells(&[&"mutes", &mutes.join(", ")])));
     rows.extend(rule.get("webhook").map(|url| cells(&[&"webhook", &optional(url.as_str())])));
+    let problem =
+        rule["webhook_problem"].as_str().map(|why| format!("the webhook receives none of these alerts, because {why}"));
+    rows.extend(problem.map(|problem| cells(&[&"problem", &problem])));
     rows.extend(status.map(|status| cells(&[&"delivery", &delivery(status)])));
     output::print(output::table(&["", ""], &rows, &mut Vec::new(), false))
+}
+
+/// Returns the names of the mutes that cover some or all alerts of a rule.
+fn mutes_of(rule: &Value, mutes: &Value) -> Vec<String> {
+    let covers = |mute: &&Value| {
+        let names_devices = mute["client_id"].is_string() || mute["client_id_pattern"].is_string();
+        mute["fleet"] == rule["fleet"]
+            && mute.get("rule").is_none_or(|name| *name == rule["name"])
+            && !(names_devices && rule["kind"] == "online_share")
+    };
+    mutes["items"].as_array().into_iter().flatten().filter(covers).map(|mute| text(&mute["name"])).collect()
 }
 
 fn delivery(status: Result<SinkStatus, Failure>) -> String {
@@ -288,6 +318,16 @@ mod tests {
         let words = ["set", "r", "--fleet", "f"].into_iter().chain(options.split_whitespace());
         let matches = RuleArguments::augment_args(Command::new("set")).try_get_matches_from(words).ok()?;
         Some(condition(&RuleArguments::from_arg_matches(&matches).unwrap().body()))
+    }
+
+    #[test]
+    fn a_mute_of_a_device_does_not_cover_the_online_share() {
+        let mutes = json!({"items": [
+            {"name": "all", "fleet": "f"}, {"name": "device", "fleet": "f", "rule": "r", "client_id": "a"},
+            {"name": "other-fleet", "fleet": "g"}, {"name": "other-rule", "fleet": "f", "rule": "s"},
+        ]});
+        let of = |kind: &str| mutes_of(&json!({"name": "r", "fleet": "f", "kind": kind}), &mutes).join(" ");
+        assert_eq!([of("offline"), of("online_share")], ["all device", "all"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::management::{
     Api, Method,
     arguments::{Change, ManagementArguments},
-    findings::{dry_run_delete, dry_run_put},
+    findings::dry_run_delete,
     received::Received,
     resources::print_warnings,
     table::table,
@@ -40,9 +40,14 @@ impl Kind {
         format!("{}/{}", self.path, encode_segment(name))
     }
 
+    pub(super) fn put(&self, arguments: &NameArguments, body: Value, dry_run: bool) -> Result<(), Failure> {
+        self.put_with(&Api::new(&arguments.api)?, arguments, body, dry_run)
+    }
+
     /// Stores the body without its null fields, which stand for omitted options.
-    pub(super) fn put(
+    pub(super) fn put_with(
         &self,
+        node: &Api,
         NameArguments { name, api }: &NameArguments,
         mut body: Value,
         dry_run: bool,
@@ -51,9 +56,8 @@ impl Kind {
             fields.retain(|_, value| !value.is_null());
         }
         if dry_run {
-            return dry_run_put(api, &self.path_of(name), &[], &body.to_string());
+            return node.dry_run_put(api, &self.path_of(name), &[], &body.to_string());
         }
-        let node = Api::new(api)?;
         let stored = node.send(Method::Put, &self.path_of(name), &[], &body.to_string())?;
         let stored: Received<Resource> =
             serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;

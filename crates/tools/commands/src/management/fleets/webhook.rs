@@ -1,7 +1,7 @@
 //! The options and requests that connect an alert rule to a webhook.
 
 use super::definition::{NameArguments, RULES};
-use crate::management::{Api, CONNECTION_TEST_TIMEOUT, Method, findings::dry_run_put, resources::print_warnings};
+use crate::management::{Api, CONNECTION_TEST_TIMEOUT, Method, resources::print_warnings};
 use clap::Args;
 use rollcall_api_model::{AlertSetup, AlertWebhooks, GivenAlertSetup, GivenWebhook};
 use rollcall_terminal::{
@@ -29,15 +29,14 @@ pub(super) struct WebhookArguments {
 
 impl WebhookArguments {
     /// A manifest can store a webhook without an alert rule, and a new rule must not post to its URL unnoticed.
-    pub(super) fn reject_leftover(&self, NameArguments { name, api }: &NameArguments) -> Result<(), Failure> {
+    pub(super) fn reject_leftover(&self, node: &Api, name: &str) -> Result<(), Failure> {
         if self.webhook.is_some() || self.no_webhook {
             return Ok(());
         }
-        let node = Api::new(api)?;
         // An older node has no such list.
         let Ok(AlertWebhooks { webhooks }) = node.read("alert-webhooks") else { return Ok(()) };
         let is_missing = |failure: Failure| failure.messages().iter().any(|why| why.starts_with("404:"));
-        if webhooks.iter().any(|one| one.rule == *name) && node.get(&RULES.path_of(name)).is_err_and(is_missing) {
+        if webhooks.iter().any(|one| one.rule == name) && node.get(&RULES.path_of(name)).is_err_and(is_missing) {
             let advice = "add --webhook URL, or --no-webhook to remove it";
             return Err(Failure::new(format!("the webhook of a removed alert rule {name:?} still exists; {advice}")));
         }
@@ -94,13 +93,18 @@ fn with_options(failure: &Failure) -> Failure {
     Failure::from_messages(failure.messages().iter().map(reword).collect::<Vec<String>>())
 }
 
-pub(super) fn set_up(rule: &NameArguments, mut setup: GivenAlertSetup, dry_run: bool) -> Result<(), Failure> {
+pub(super) fn set_up(
+    node: &Api,
+    rule: &NameArguments,
+    mut setup: GivenAlertSetup,
+    dry_run: bool,
+) -> Result<(), Failure> {
     if let Some(fields) = setup.rule.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
     let (path, body) = (format!("{}/setup", RULES.path_of(&rule.name)), json!(setup).to_string());
     if dry_run {
-        dry_run_put(&rule.api, &path, &[], &body).map_err(|failure| with_options(&failure))?;
+        node.dry_run_put(&rule.api, &path, &[], &body).map_err(|failure| with_options(&failure))?;
         if !rule.api.json && (setup.webhook.is_some() || setup.remove_webhook) {
             // The URL is not repeated, because it may contain a secret.
             let effect = if setup.remove_webhook {
@@ -112,9 +116,7 @@ pub(super) fn set_up(rule: &NameArguments, mut setup: GivenAlertSetup, dry_run: 
         }
         return Ok(());
     }
-    let response = Api::streaming(&rule.api, CONNECTION_TEST_TIMEOUT)?
-        .send(Method::Put, &path, &[], &body)
-        .map_err(|failure| with_options(&failure))?;
+    let response = node.send(Method::Put, &path, &[], &body).map_err(|failure| with_options(&failure))?;
     let AlertSetup { tested, warnings } =
         serde_json::from_slice(&response).map_err(|error| Failure::new(format!("unexpected response: {error}")))?;
     print_warnings(None, &warnings);
