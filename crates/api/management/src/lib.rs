@@ -48,6 +48,7 @@ mod statistics;
 mod tdmq;
 #[cfg(test)]
 mod typescript;
+mod webhook_parts;
 
 use actix_http::{Request, Response};
 use futures_util::future::LocalBoxFuture;

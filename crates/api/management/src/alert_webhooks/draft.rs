@@ -1,12 +1,12 @@
 //! Collects the changes of an alert rule, its fleet and its webhook, and commits them in one log entry.
 
-use super::parts;
 use crate::{
     call::Call,
     resources::{
         operations::{ResourceError, ResourceOperations, unchanged},
         problems::{DetailedProblem, RESOURCE_IN_USE},
     },
+    webhook_parts as parts,
 };
 use rollcall_api_model::GivenWebhook;
 use rollcall_cluster::{

@@ -2,9 +2,6 @@
 
 mod draft;
 mod notification;
-mod parts;
-
-pub(crate) use notification::delivery_problem;
 
 use crate::{
     call::Call,
@@ -16,6 +13,7 @@ use crate::{
         read_json,
         warning::warning_response,
     },
+    webhook_parts::{self as parts, delivery_problem, has_webhook},
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -25,10 +23,6 @@ use rollcall_cluster::{Condition, ResourceKey, Resources};
 use rollcall_http_gateway::{error_response::Problem, response::json};
 use rollcall_resources::{AlertRuleKind, DynResourceKind, ResourceKind as _, RuleKind, SinkKind, decode_json};
 use serde_json::Value;
-
-pub(crate) fn has_webhook(resources: &Resources, name: &str) -> bool {
-    parts::keys(name).iter().all(|key| parts::is_part(resources, key))
-}
 
 /// Rejects a prune that deletes an alert rule but not its webhook, which a later rule of that name would inherit.
 /// The sink alone receives no alerts, and may stay for other rules.

@@ -1,12 +1,12 @@
 //! Sends a test notification through a webhook's rule and sink, which need not be stored yet.
 
-use super::parts;
 use crate::{
     call::Call,
     integration,
     resources::problems::{DetailedProblem, INVALID_RESOURCE},
+    webhook_parts::{body, delivery_problem},
 };
-use rollcall_cluster::{AuditAction, ResourceKey, Resources};
+use rollcall_cluster::{AuditAction, Resources};
 use rollcall_contracts::EventKind;
 use rollcall_http_gateway::data_plane::publish::new_message_id;
 use rollcall_resources::{
@@ -14,38 +14,10 @@ use rollcall_resources::{
     integration::{RuleSettings, RuleStatement, SinkSettings, test_statement},
 };
 use rollcall_types::{ClientId, Message, MessageProperties, QoS, Record};
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
 const CLIENT_ID: &str = "rollcall-test";
-
-fn body<T: DeserializeOwned>(resources: &Resources, kind: &str, name: &str) -> Option<T> {
-    serde_json::from_str(&resources.get(&ResourceKey::new(kind, name))?.content.body.0).ok()
-}
-
-/// Returns the setting that keeps all alerts from a webhook.
-pub(crate) fn delivery_problem(resources: &Resources, name: &str) -> Option<String> {
-    resources.get(&ResourceKey::new(AlertRuleKind::PATH, name))?;
-    let rule: RuleSettings = body(resources, RuleKind::PATH, name)?;
-    let sink: Value = body(resources, SinkKind::PATH, name)?;
-    if sink["enabled"] == false || !rule.enabled {
-        return Some(format!("{} {name:?} is disabled", if rule.enabled { "sink" } else { "rule" }));
-    }
-    selects_another_rule(name, &rule.sql)
-        .then(|| format!("the statement of rule {name:?} selects another alert rule; write {}", parts::condition(name)))
-}
-
-/// A renamed or copied webhook keeps the old name in its statement. A test event cannot show that, because a user's own
-/// condition may reject it too.
-fn selects_another_rule(name: &str, sql: &str) -> bool {
-    let compact = |text: &str| text.split_whitespace().collect::<String>().replace("where", "WHERE");
-    let contains = |part: &str| compact(sql).contains(&compact(part));
-    let mut words = sql.split(|c: char| c.is_whitespace() || "()".contains(c));
-    contains(parts::CONDITION_START)
-        && !contains(&parts::condition(name))
-        && !words.any(|word| word.eq_ignore_ascii_case("OR"))
-}
 
 /// If the notification is not delivered, the error ends with `consequence`.
 pub(super) async fn send(
@@ -104,22 +76,7 @@ fn record(name: &str, alert_rule: &Value, rule: &RuleSettings) -> Result<Record,
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_renamed_webhook_is_found_but_a_users_condition_is_not_reported() {
-        for (name, suffix, expected) in [
-            ("old", "", false),
-            ("new", "", true),
-            ("old", " AND payload.clientid = 'bus-1'", false),
-            ("new", " AND payload.clientid = 'bus-1'", true),
-            ("new", " OR payload.fleet = 'trucks'", false),
-        ] {
-            let mut rule: RuleSettings = serde_json::from_value(parts::rule("old")).unwrap();
-            rule.sql.push_str(suffix);
-            assert_eq!(selects_another_rule(name, &rule.sql), expected, "{name}{suffix}");
-            assert_eq!(selects_another_rule(name, &rule.sql.replace(" = ", "=")), expected, "{name}{suffix}");
-        }
-    }
+    use crate::webhook_parts as parts;
 
     #[test]
     fn a_rule_selects_only_its_own_alerts_even_if_its_name_is_sql() {

@@ -1,7 +1,7 @@
 //! Finds the resources that mislead, and the data that a change of resources cuts off or deletes.
 
 use super::{ChangeSet, Live, QUERIES_IN_FLIGHT_MAX, change_set::Versions, not_checked, patterns, quoted};
-use crate::alert_webhooks::has_webhook;
+use crate::webhook_parts::has_webhook;
 use futures_util::{StreamExt as _, stream};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{ResourceKey, Resources};

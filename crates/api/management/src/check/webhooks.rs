@@ -4,7 +4,7 @@ use super::{
     ChangeSet,
     resources::{about, body_of},
 };
-use crate::alert_webhooks::{delivery_problem, has_webhook};
+use crate::webhook_parts::{delivery_problem, has_webhook};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{ResourceKey, Resources};
 use rollcall_resources::{AlertRuleKind, ResourceKind as _, RuleKind, SinkKind};

@@ -2,7 +2,8 @@
 
 use rollcall_api_model::GivenWebhook;
 use rollcall_cluster::{ResourceKey, Resources};
-use rollcall_resources::{ResourceKind as _, RuleKind, SinkKind};
+use rollcall_resources::{AlertRuleKind, ResourceKind as _, RuleKind, SinkKind, integration::RuleSettings};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 /// Distinguishes the parts from a user's own resources. It is stored, so it must never change.
@@ -13,21 +14,21 @@ const FIELDS: &str = "event alert_id fleet rule kind clientid message reason sin
 /// `message` is the same in both events of an alert, so a reader needs this one.
 const TEXT: &str = "CASE payload.event WHEN 'alert.cleared' \
                     THEN concat('Cleared (', payload.reason, '): ', payload.message) ELSE payload.message END AS text";
-pub(super) const CONDITION_START: &str = "WHERE payload.rule = '";
+const CONDITION_START: &str = "WHERE payload.rule = '";
 
-pub(super) fn keys(name: &str) -> [ResourceKey; 2] {
+pub(crate) fn keys(name: &str) -> [ResourceKey; 2] {
     [SinkKind::PATH, RuleKind::PATH].map(|kind| ResourceKey::new(kind, name))
 }
 
 /// Returns true if the resource exists and is part of a webhook.
-pub(super) fn is_part(resources: &Resources, key: &ResourceKey) -> bool {
+pub(crate) fn is_part(resources: &Resources, key: &ResourceKey) -> bool {
     let Some(stored) = resources.get(key) else { return false };
     let body: Value = serde_json::from_str(&stored.content.body.0).unwrap_or_default();
     body["remark"] == REMARK && (body["type"] == "http" || body["sinks"] == json!([key.name]))
 }
 
 /// Keeps the other settings of the stored sink, such as a CA or a template.
-pub(super) fn sink(stored: Map<String, Value>, webhook: &GivenWebhook) -> Value {
+pub(crate) fn sink(stored: Map<String, Value>, webhook: &GivenWebhook) -> Value {
     let mut sink = Value::Object(stored);
     sink["type"] = json!("http");
     sink["url"] = json!(webhook.url);
@@ -39,15 +40,44 @@ pub(super) fn sink(stored: Map<String, Value>, webhook: &GivenWebhook) -> Value 
 }
 
 /// Returns the SQL condition that selects the alerts of one alert rule.
-pub(super) fn condition(name: &str) -> String {
+fn condition(name: &str) -> String {
     format!("{CONDITION_START}{}'", name.replace('\'', "''"))
 }
 
-pub(super) fn rule(name: &str) -> Value {
+pub(crate) fn rule(name: &str) -> Value {
     let outputs: Vec<String> = FIELDS.split_whitespace().map(|field| format!("payload.{field} AS {field}")).collect();
     let (outputs, condition) = (outputs.join(", "), condition(name));
     let sql = format!("SELECT {TEXT}, {outputs} FROM \"$rollcall-alerts/#\" {condition}");
     json!({"sql": sql, "dialect": "rollcall", "sinks": [name], "remark": REMARK})
+}
+
+pub(crate) fn has_webhook(resources: &Resources, name: &str) -> bool {
+    keys(name).iter().all(|key| is_part(resources, key))
+}
+
+pub(crate) fn body<T: DeserializeOwned>(resources: &Resources, kind: &str, name: &str) -> Option<T> {
+    serde_json::from_str(&resources.get(&ResourceKey::new(kind, name))?.content.body.0).ok()
+}
+
+/// Returns the setting that keeps all alerts from a webhook.
+pub(crate) fn delivery_problem(resources: &Resources, name: &str) -> Option<String> {
+    resources.get(&ResourceKey::new(AlertRuleKind::PATH, name))?;
+    let rule: RuleSettings = body(resources, RuleKind::PATH, name)?;
+    let sink: Value = body(resources, SinkKind::PATH, name)?;
+    if sink["enabled"] == false || !rule.enabled {
+        return Some(format!("{} {name:?} is disabled", if rule.enabled { "sink" } else { "rule" }));
+    }
+    selects_another_rule(name, &rule.sql)
+        .then(|| format!("the statement of rule {name:?} selects another alert rule; write {}", condition(name)))
+}
+
+/// A renamed or copied webhook keeps the old name in its statement. A test event cannot show that, because a user's own
+/// condition may reject it too.
+fn selects_another_rule(name: &str, sql: &str) -> bool {
+    let compact = |text: &str| text.split_whitespace().collect::<String>().replace("where", "WHERE");
+    let contains = |part: &str| compact(sql).contains(&compact(part));
+    let mut words = sql.split(|c: char| c.is_whitespace() || "()".contains(c));
+    contains(CONDITION_START) && !contains(&condition(name)) && !words.any(|word| word.eq_ignore_ascii_case("OR"))
 }
 
 #[cfg(test)]
@@ -56,6 +86,22 @@ mod tests {
     use rollcall_cluster::{ResourceChange, ResourcePut};
     use rollcall_resources::DynResourceKind;
     use rollcall_types::ClusterTime;
+
+    #[test]
+    fn a_renamed_webhook_is_found_but_a_users_condition_is_not_reported() {
+        for (name, suffix, expected) in [
+            ("old", "", false),
+            ("new", "", true),
+            ("old", " AND payload.clientid = 'bus-1'", false),
+            ("new", " AND payload.clientid = 'bus-1'", true),
+            ("new", " OR payload.fleet = 'trucks'", false),
+        ] {
+            let mut rule: RuleSettings = serde_json::from_value(rule("old")).unwrap();
+            rule.sql.push_str(suffix);
+            assert_eq!(selects_another_rule(name, &rule.sql), expected, "{name}{suffix}");
+            assert_eq!(selects_another_rule(name, &rule.sql.replace(" = ", "=")), expected, "{name}{suffix}");
+        }
+    }
 
     #[test]
     fn a_rule_with_another_remark_or_a_second_sink_belongs_to_its_user() {
