@@ -6,6 +6,8 @@ use csv::{ReaderBuilder, StringRecord};
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many first lines.
 const HEADER_LINE_MAX: usize = 20;
+/// Bounds the search for the closing quote among the trailing spaces of a cell.
+const PADDING_BYTES_MAX: usize = 64;
 
 /// The header of a CSV file, and the text below it.
 pub struct Table<'a> {
@@ -14,6 +16,8 @@ pub struct Table<'a> {
     pub header_line: usize,
     delimiter: u8,
     body: &'a str,
+    /// The column that identifies a row.
+    key_column: usize,
     /// The column whose quoted cells keep their leading and trailing spaces, as a password must.
     pub exact_column: Option<usize>,
 }
@@ -37,13 +41,25 @@ fn cells(record: &StringRecord) -> Vec<String> {
     record.iter().map(str::trim).map(unquoted).collect()
 }
 
+/// The parser appends what follows the closing quote, so the quoted text can be a prefix of the parsed one.
+fn is_padded_in_quotes(source: &str, parsed: &str, cell: &str) -> bool {
+    let prefixes = (parsed.trim_end().len()..=parsed.len()).take(PADDING_BYTES_MAX).filter_map(|end| parsed.get(..end));
+    let is_padded = |text: &str| !text.trim().is_empty() && text.trim() != text;
+    [cell, parsed].into_iter().chain(prefixes).any(|text| is_padded(text) && is_quoted(source, text))
+}
+
+fn is_quoted(source: &str, text: &str) -> bool {
+    source.contains(&format!("\"{}\"", text.replace('"', "\"\"")))
+}
+
 /// Counts LF, CR LF and CR as one line ending each.
 fn count_lines(text: &str) -> usize {
     text.matches(['\n', '\r']).count() - text.matches("\r\n").count()
 }
 
 impl<'a> Table<'a> {
-    /// Finds the header: the first line that has a cell whose [`column_key`] is one of `keys`.
+    /// Finds the header: the first line that has a cell whose [`column_key`] is one of `keys`. The first of
+    /// them that the header has identifies the rows.
     #[must_use]
     pub fn find(text: &'a str, keys: &[&str]) -> Option<Self> {
         let mut end = 0;
@@ -61,6 +77,7 @@ impl<'a> Table<'a> {
                 .filter(has_key)
                 .max_by_key(|(_, header)| header.len())?;
             Some(Table {
+                key_column: keys.iter().find_map(|key| header.iter().position(|name| column_key(name) == *key))?,
                 header,
                 header_line: count_lines(&text[..start]) + 1,
                 delimiter,
@@ -85,17 +102,24 @@ impl<'a> Table<'a> {
             line += count_lines(self.body.get(offset..start)?);
             offset = start;
             let mut row = cells(&record);
-            if let Some((column, exact)) = self.exact_column.and_then(|column| Some((column, record.get(column)?))) {
-                let source = self.body[start..].split(['\n', '\r']).next().unwrap_or_default();
-                if exact != row[column] && source.contains(&format!("\"{}\"", exact.replace('"', "\"\""))) {
-                    exact.clone_into(&mut row[column]);
-                }
+            let source = self.body[start..].split(['\n', '\r']).next().unwrap_or_default();
+            if let Some(column) = self.exact_column
+                && let Some(exact) =
+                    record.get(column).filter(|exact| *exact != row[column] && is_quoted(source, exact))
+            {
+                exact.clone_into(&mut row[column]);
             }
             if row.iter().any(|cell| cell.contains(['\n', '\r'])) {
                 return Some(Err(format!("line {line}: a cell contains a line break; is a quote missing?")));
             }
             if row.iter().skip(self.header.len()).any(|cell| !cell.is_empty()) {
                 return Some(Err(format!("line {line}: the row has more cells than the header")));
+            }
+            // Quoted spaces may be padding or part of the name, and a wrong guess would change another record.
+            if row.get(self.key_column).is_some_and(|key| is_padded_in_quotes(source, &record[self.key_column], key)) {
+                // With swapped columns, the cell may be a password.
+                let column = &self.header[self.key_column];
+                return Some(Err(format!("line {line}: the {column:?} begins or ends with a space inside its quotes")));
             }
             // A table that was copied from Markdown ends with a code fence.
             if row == ["```"] {
@@ -126,6 +150,17 @@ mod tests {
             ("client_id\na;b\n\"c,d\"", ["2:a;b", "3:c,d"]),
         ] {
             assert_eq!(read(text), Some(Ok(expected.map(String::from).to_vec())), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn spaces_around_a_key_are_padding_only_outside_its_quotes() {
+        for cell in ["\" a\"", "\"a \"", " \" a\"", "\"a\u{a0}\"", "\" a\" "] {
+            let rows = read(&format!("site,client_id\nx,{cell}")).unwrap();
+            assert!(rows.is_err_and(|error| error.starts_with("line 2:") && error.contains("space")), "{cell}");
+        }
+        for row in ["x, a ", "x, \"a\" ", "x,\"a\" ", "\" x\",a\n\" \",\" \""] {
+            assert_eq!(read(&format!("site,client_id\n{row}")), Some(Ok(vec!["2:x/a".to_owned()])), "{row}");
         }
     }
 
