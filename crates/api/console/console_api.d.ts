@@ -568,6 +568,7 @@ declare namespace Api {
     "created_at"?: number | null;
     "enabled"?: boolean | null;
     "keyless"?: boolean | null;
+    "merge_properties"?: boolean | null;
     "primary_key"?: string | null;
     "properties"?: Array<Api.UserProperty> | null;
     "regenerate"?: Array<Api.KeyName>;

@@ -57,6 +57,9 @@ pub struct GivenIdentity {
     /// User properties that are added to every message of the device.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub properties: Option<Vec<UserProperty>>,
+    /// If true, the stored properties that `properties` does not name are kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub merge_properties: Option<bool>,
     /// Ignored, so that a response is a valid body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<u64>,
@@ -77,7 +80,7 @@ pub struct Imported {
     pub created: u64,
     pub updated: u64,
     pub unchanged: u64,
-    /// Which logins the import cuts off.
+    /// Which logins the import cuts off, and whether the counts are uncertain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

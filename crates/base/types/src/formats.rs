@@ -97,3 +97,9 @@ pub const AUDIT_TRUNCATION_MARKS: u8 = 9;
 pub const DEFERRAL_WITHOUT_WILL: u8 = 9;
 /// A partition orders a client's retained writes by the epochs of its connections.
 pub const RETAINED_WRITE_ORDER: u8 = 9;
+/// A resync can export the open alerts.
+pub const ALERT_RESYNC: u8 = 9;
+/// A change of an identity can keep the properties that it omits.
+pub const PROPERTY_MERGES: u8 = 9;
+/// A node can query another for the outcomes that changes of identities would have.
+pub const IDENTITY_PREVIEWS: u8 = 9;

@@ -2,7 +2,7 @@
 //! new format version.
 
 use crate::{DeviceKey, Identity, Properties};
-use rollcall_types::ClientId;
+use rollcall_types::{ClientId, formats};
 use serde::{Deserialize, Serialize};
 
 /// The changes in one log entry.
@@ -20,6 +20,8 @@ pub enum IdentityChange {
     Delete,
     /// Stores an identity from a backup, without checking the limit.
     Restore(Identity),
+    /// Like `Put`, but keeps the stored properties that the update does not name. Since [`formats::PROPERTY_MERGES`].
+    Merge(IdentityUpdate),
 }
 
 /// `None` keeps the stored value. A new identity is enabled and has no properties by default.
@@ -57,6 +59,28 @@ pub enum IdentityOutcome {
     AlreadyExists,
     /// The partition's identities have reached their size limit.
     Full,
+    /// A merge would give the identity too many properties.
+    TooManyProperties,
+}
+
+impl IdentityCommand {
+    /// Returns the oldest format version that can represent the command.
+    #[must_use]
+    pub fn format_version(&self) -> u8 {
+        let has_merge = self.changes.iter().any(|(_, change)| matches!(change, IdentityChange::Merge(_)));
+        if has_merge { formats::PROPERTY_MERGES } else { formats::IDENTITIES }
+    }
+}
+
+impl IdentityOutcome {
+    /// Corrects the outcome of a retry, which may have found the effect of its own earlier attempt.
+    #[must_use]
+    pub fn after_retry(self, previewed: IdentityOutcome) -> IdentityOutcome {
+        match (self, previewed) {
+            (Self::Updated | Self::Unchanged, Self::Created | Self::Updated) => previewed,
+            _ => self,
+        }
+    }
 }
 
 impl KeyUpdate {
@@ -75,6 +99,17 @@ impl IdentityUpdate {
         [&self.primary_key, &self.secondary_key]
             .into_iter()
             .all(|(KeyUpdate::Set(key) | KeyUpdate::Initial(key))| key.reveal().is_none())
+    }
+
+    /// Adds the stored properties that the update does not name.
+    pub(crate) fn merged_with(mut self, stored: Option<&Identity>) -> Self {
+        if let Some((given, stored)) = self.properties.as_mut().zip(stored) {
+            let omitted = stored.properties.iter().filter(|old| given.iter().all(|new| new.0 != old.0));
+            *given = given.iter().chain(omitted).cloned().collect();
+            // The stored order stays, so that repeating a merge changes nothing.
+            given.sort_by_key(|new| stored.properties.iter().take_while(|old| old.0 != new.0).count());
+        }
+        self
     }
 
     /// Returns the identity that results from this update.

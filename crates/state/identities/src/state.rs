@@ -1,6 +1,6 @@
 //! The identities of one partition: applies changes and serves queries.
 
-use crate::{Identity, IdentityChange, IdentityCommand, IdentityOutcome, IdentityUpdate, Precondition};
+use crate::{Identity, IdentityChange, IdentityCommand, IdentityOutcome, IdentityUpdate, PROPERTIES_MAX, Precondition};
 use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, ops::Bound};
@@ -50,6 +50,9 @@ impl IdentityState {
             let was_enabled = self.is_enabled(&client_id);
             applied.outcomes.push(match change {
                 IdentityChange::Put(update) => self.put(&client_id, update, now_ms, command.bytes_max),
+                IdentityChange::Merge(update) => {
+                    self.put(&client_id, update.merged_with(self.get(&client_id)), now_ms, command.bytes_max)
+                }
                 IdentityChange::Restore(identity) => self.insert(&client_id, identity),
                 IdentityChange::Delete => self.remove(&client_id),
             });
@@ -58,6 +61,15 @@ impl IdentityState {
             }
         }
         applied
+    }
+
+    /// Returns the outcomes that the changes would have now, without the size limit.
+    #[must_use]
+    pub fn preview(&self, changes: Vec<(ClientId, IdentityChange)>) -> Vec<IdentityOutcome> {
+        let affected =
+            changes.iter().filter_map(|(client_id, _)| Some((client_id.clone(), self.get(client_id)?.clone())));
+        let mut copy = IdentityState { by_client: affected.collect(), bytes: self.bytes };
+        copy.apply(0, IdentityCommand { bytes_max: u64::MAX, changes }).outcomes
     }
 
     fn put(&mut self, client_id: &ClientId, update: IdentityUpdate, now_ms: u64, bytes_max: u64) -> IdentityOutcome {
@@ -71,6 +83,8 @@ impl IdentityState {
         let growth = size(client_id, Some(&identity)).saturating_sub(size(client_id, stored));
         if stored == Some(&identity) {
             IdentityOutcome::Unchanged
+        } else if identity.properties.len() > PROPERTIES_MAX {
+            IdentityOutcome::TooManyProperties
         } else if growth > 0 && self.bytes.saturating_add(growth) > bytes_max {
             IdentityOutcome::Full
         } else {

@@ -1,9 +1,10 @@
 //! Imports and exports device identities as JSON Lines. Both stream the data, and each writes one audit record.
 
 use super::{
-    FULL, INVALID, effects,
-    json::{into_update, new_client_id, with_keys},
-    require_format,
+    FULL, INVALID,
+    effects::{self, Changes},
+    json::{into_change, new_client_id, with_keys},
+    merge_error, require_format,
 };
 use crate::call::Call;
 use actix_http::{Payload, Request, Response, StatusCode};
@@ -11,8 +12,8 @@ use actix_web::rt::time::timeout;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use rollcall_api_model as api;
-use rollcall_cluster::AuditAction;
-use rollcall_contracts::{DeviceIdentities, StreamTruncated};
+use rollcall_cluster::{AuditAction, ClusterState};
+use rollcall_contracts::{DeviceIdentities, IdentitiesUnavailable, StreamTruncated};
 use rollcall_http_gateway::{
     body::Body,
     error_response::Problem,
@@ -21,7 +22,7 @@ use rollcall_http_gateway::{
 };
 use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityPageQuery, KeyUpdate, Precondition};
 use rollcall_resources::decode_json;
-use rollcall_types::{ClientId, PartitionId};
+use rollcall_types::{ClientId, PartitionId, formats};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -38,6 +39,9 @@ const EXPORT_PAGE_SIZE: u32 = 2000;
 const BUFFERED_PAGES_MAX: usize = 2;
 /// The maximum length of the part of an error that may quote the request.
 const CAUSE_BYTES_MAX: usize = 512;
+
+const UNCERTAIN_COUNTS: &str =
+    "a part of the import was retried, so identities that it changed may be counted as unchanged";
 
 /// Why an import stopped.
 struct Stopped(Problem, String);
@@ -82,8 +86,10 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     let _rest = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = payload.next().await {} }).await;
     let api::Imported { created, updated, unchanged, .. } = import.totals;
     let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
+    // A batch that timed out may have been applied.
+    let bound = if problem.status.is_server_error() { "at least " } else { "" };
     Ok(problem.response_with_detail(&format!(
-        "{cause}; {} identities were imported before that, and importing them again is safe",
+        "{cause}; {bound}{} identities were imported before that, and importing them again is safe",
         created + updated + unchanged
     )))
 }
@@ -124,23 +130,62 @@ impl Import<'_> {
     }
 
     async fn commit(&mut self) -> Result<(), Stopped> {
-        let (batch, mut attempt) = (std::mem::take(&mut self.batch), 1);
+        let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         effects::check_format(self.call, &batch)?;
-        let outcomes = loop {
-            match self.call.in_runtime(self.call.deps.identities.change(batch.clone())).await {
-                Err(_) if attempt < BATCH_ATTEMPTS => attempt += 1,
-                result => break result.map_err(Problem::from)?,
-            }
-        };
+        let previewed = self.preview(&batch).await?;
+        let first_rejected =
+            |all: &[IdentityOutcome]| all.iter().position(|one| *one == IdentityOutcome::TooManyProperties);
+        let rest = batch.split_off(first_rejected(&previewed).unwrap_or(batch.len()));
+        let outcomes = self.propose(&batch, previewed).await?;
         let count = |wanted| outcomes.iter().filter(|outcome| **outcome == wanted).count() as u64;
         self.totals.created += count(IdentityOutcome::Created);
         self.totals.updated += count(IdentityOutcome::Updated);
         self.totals.unchanged += count(IdentityOutcome::Unchanged);
         self.generated += effects::count_generated(&batch, &outcomes);
         effects::disconnect_disabled(self.call, &batch, &outcomes).await?;
+        if let Some((client_id, _)) = first_rejected(&outcomes).map_or(rest.first(), |at| batch.get(at)) {
+            return Err(Stopped(INVALID, merge_error(client_id)));
+        }
         if count(IdentityOutcome::Full) > 0 { Err(FULL.into()) } else { Ok(()) }
     }
+
+    /// Returns no outcomes if the cluster's format has no previews.
+    async fn preview(&self, batch: &Changes) -> Result<Vec<IdentityOutcome>, Problem> {
+        if self.call.read_state(ClusterState::format_version_in_use)? < formats::IDENTITY_PREVIEWS {
+            return Ok(Vec::new());
+        }
+        Ok(with_retries(|| self.call.in_runtime(self.call.deps.identities.preview(batch.to_vec()))).await?.0)
+    }
+
+    /// A failed attempt may have been applied, so only the preview shows what a retried batch has changed.
+    async fn propose(
+        &mut self,
+        batch: &Changes,
+        previewed: Vec<IdentityOutcome>,
+    ) -> Result<Vec<IdentityOutcome>, Problem> {
+        let (call, store) = (self.call, &self.call.deps.identities);
+        let (mut outcomes, is_retry) = with_retries(|| call.in_runtime(store.change(batch.to_vec()))).await?;
+        if is_retry && previewed.is_empty() {
+            self.totals.warnings = vec![UNCERTAIN_COUNTS.to_owned()];
+        } else if is_retry {
+            outcomes.iter_mut().zip(previewed).for_each(|(outcome, before)| *outcome = outcome.after_retry(before));
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Also returns whether an attempt has failed.
+async fn with_retries<T, F>(attempt: impl Fn() -> F) -> Result<(T, bool), IdentitiesUnavailable>
+where
+    F: Future<Output = Result<T, IdentitiesUnavailable>>,
+{
+    for failures in 0..BATCH_ATTEMPTS {
+        if let Ok(result) = attempt().await {
+            return Ok((result, failures > 0));
+        }
+    }
+    Err(IdentitiesUnavailable)
 }
 
 /// Returns `None` for an empty line. The error never quotes a key.
@@ -159,7 +204,7 @@ fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientI
         Err(error) => format!("invalid JSON at column {}; each line must be one JSON object", error.column()),
     })?;
     let client_id = new_client_id(given.client_id.as_deref().unwrap_or_default(), client_id_bytes_max)?;
-    Ok(Some((client_id, IdentityChange::Put(into_update(given, Precondition::None, KeyUpdate::Initial)?))))
+    Ok(Some((client_id, into_change(given, Precondition::None, KeyUpdate::Initial)?)))
 }
 
 /// Downloads all device identities with their keys, in the format that an import accepts.

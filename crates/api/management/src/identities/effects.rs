@@ -11,13 +11,18 @@ use rollcall_types::{ClientId, formats};
 const STATUS_BATCH_MAX: usize = 1000;
 const KICK_CONCURRENCY: usize = 32;
 
-type Changes = [(ClientId, IdentityChange)];
+pub(super) type Changes = [(ClientId, IdentityChange)];
 
-/// An earlier release would reserve the client id of a keyless identity.
+/// An earlier release would reserve the client id of a keyless identity, and cannot read a merge.
 pub(super) fn check_format(call: &Call<'_>, changes: &Changes) -> Result<(), Problem> {
-    let has_keyless =
-        changes.iter().any(|(_, change)| matches!(change, IdentityChange::Put(update) if update.is_keyless()));
-    if has_keyless && call.read_state(ClusterState::format_version_in_use)? < formats::KEYLESS_IDENTITIES {
+    let needed = changes.iter().filter_map(|(_, change)| match change {
+        IdentityChange::Merge(_) => Some(formats::PROPERTY_MERGES),
+        IdentityChange::Put(update) => update.is_keyless().then_some(formats::KEYLESS_IDENTITIES),
+        IdentityChange::Delete | IdentityChange::Restore(_) => None,
+    });
+    if let Some(needed) = needed.max()
+        && call.read_state(ClusterState::format_version_in_use)? < needed
+    {
         return Err(Problem::OLDER_MEMBERS);
     }
     Ok(())
@@ -28,7 +33,7 @@ fn updates<'a>(
     outcomes: &'a [IdentityOutcome],
 ) -> impl Iterator<Item = (&'a ClientId, &'a IdentityUpdate, IdentityOutcome)> {
     changes.iter().zip(outcomes).filter_map(|((client_id, change), outcome)| match change {
-        IdentityChange::Put(update) => Some((client_id, update, *outcome)),
+        IdentityChange::Put(update) | IdentityChange::Merge(update) => Some((client_id, update, *outcome)),
         IdentityChange::Delete | IdentityChange::Restore(_) => None,
     })
 }

@@ -3,7 +3,9 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_api_model as api;
 use rollcall_http_gateway::request::client_id_path::parse_client_id;
-use rollcall_identities::{DeviceKey, Identity, IdentityUpdate, KeyUpdate, Precondition, validate_properties};
+use rollcall_identities::{
+    DeviceKey, Identity, IdentityChange, IdentityUpdate, KeyUpdate, Precondition, validate_properties,
+};
 use rollcall_types::ClientId;
 
 /// The client id of an identity is stored for as long as the identity exists, so it has a limit of its own.
@@ -44,11 +46,11 @@ pub(super) fn summary(given: &api::GivenIdentity) -> String {
 }
 
 /// Validates the fields. The error never quotes a key. `keyless` decides whether that field replaces stored keys.
-pub(super) fn into_update(
+pub(super) fn into_change(
     given: api::GivenIdentity,
     only_if: Precondition,
     keyless: fn(DeviceKey) -> KeyUpdate,
-) -> Result<IdentityUpdate, String> {
+) -> Result<IdentityChange, String> {
     let key = |field, name, encoded: Option<String>| {
         let random = || DeviceKey::from(rand::random::<[u8; 32]>());
         match (encoded, given.regenerate.contains(&name)) {
@@ -68,13 +70,14 @@ pub(super) fn into_update(
     let properties: Option<Box<[_]>> =
         given.properties.map(|all| all.into_iter().map(|one| (one.name, one.value)).collect());
     validate_properties(properties.as_deref().unwrap_or_default()).map_err(|error| format!("properties: {error}"))?;
-    Ok(IdentityUpdate {
+    let change = if given.merge_properties == Some(true) { IdentityChange::Merge } else { IdentityChange::Put };
+    Ok(change(IdentityUpdate {
         only_if,
         enabled: given.enabled,
         primary_key: key("primary_key", api::KeyName::PrimaryKey, given.primary_key)?,
         secondary_key: key("secondary_key", api::KeyName::SecondaryKey, given.secondary_key)?,
         properties,
-    })
+    }))
 }
 
 /// Validates the client id of a new identity. `bytes_max` is the node's limit for client ids.

@@ -8,14 +8,14 @@ use crate::{call::Call, clients::path_client_id, condition, json_body::body};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use json::{into_update, new_client_id, summary};
+use json::{into_change, new_client_id, summary};
 pub(super) use json::{with_keys, without_keys};
 use rollcall_api_model as api;
 use rollcall_cluster::{AuditAction, ClusterState, Condition};
 use rollcall_contracts::IdentitiesUnavailable;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_identities::{
-    Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, Precondition,
+    Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, PROPERTIES_MAX, Precondition,
 };
 use rollcall_types::{ClientId, PartitionId, formats};
 
@@ -25,7 +25,7 @@ const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARTITION_CONCURRENCY: usize = 32;
 const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, after and limit";
-const BODY_ERROR: &str = "the body must be {\"enabled\":true,\"keyless\":false,\"primary_key\":\"…\",\"secondary_key\":\"…\",\"regenerate\":[\"primary_key|secondary_key\"],\"properties\":[{\"name\":\"…\",\"value\":\"…\"}]}; all fields are optional";
+const BODY_ERROR: &str = "the body must be {\"enabled\":true,\"keyless\":false,\"primary_key\":\"…\",\"secondary_key\":\"…\",\"regenerate\":[\"primary_key|secondary_key\"],\"properties\":[{\"name\":\"…\",\"value\":\"…\"}],\"merge_properties\":false}; all fields are optional";
 
 const INVALID: Problem = Problem::invalid("invalid_identity", "the device identity is invalid");
 const NOT_FOUND: Problem =
@@ -35,6 +35,10 @@ const FULL: Problem = Problem::new(
     "limit_reached",
     "the device identities of a partition have reached their limit of 256 MiB; delete some first",
 );
+
+fn merge_error(client_id: &ClientId) -> String {
+    format!("with its stored properties, {:?} would have more than {PROPERTIES_MAX}", client_id.as_str())
+}
 
 /// A member that runs an earlier release could not read identities, and would not understand a query for them.
 pub(super) fn require_format(call: &Call<'_>) -> Result<(), Problem> {
@@ -140,7 +144,7 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
     }
     let summary = summary(&given);
     let checked = new_client_id(text, call.worker.client_id_bytes_max)
-        .and_then(|id| Ok((id, into_update(given, only_if, KeyUpdate::Set)?)));
+        .and_then(|id| Ok((id, into_change(given, only_if, KeyUpdate::Set)?)));
     let (client_id, update) = match checked {
         Ok(valid) => valid,
         Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
@@ -148,13 +152,13 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
     require_format(call)?;
     let before = call.in_runtime(call.deps.identities.usage(&client_id)).await?;
     let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
-    let status =
-        match change(call, &client_id, IdentityChange::Put(update), AuditAction::PutDeviceIdentity, &summary).await? {
-            IdentityOutcome::Created => StatusCode::CREATED,
-            IdentityOutcome::NotFound | IdentityOutcome::AlreadyExists => return Err(Problem::PRECONDITION_FAILED),
-            IdentityOutcome::Full => return Err(FULL),
-            IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
-        };
+    let status = match change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await? {
+        IdentityOutcome::Created => StatusCode::CREATED,
+        IdentityOutcome::NotFound | IdentityOutcome::AlreadyExists => return Err(Problem::PRECONDITION_FAILED),
+        IdentityOutcome::Full => return Err(FULL),
+        IdentityOutcome::TooManyProperties => return Ok(INVALID.response_with_detail(&merge_error(&client_id))),
+        IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
+    };
     let identity = find(call, &client_id).await?;
     let warnings =
         Vec::from_iter(effects::reservation_warning(call, usize::from(has_other_login && identity.has_keys())));

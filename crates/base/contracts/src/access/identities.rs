@@ -44,6 +44,12 @@ pub trait DeviceIdentities: Send + Sync + 'static {
         query: IdentityPageQuery,
     ) -> Result<IdentityPage, IdentitiesUnavailable>;
 
+    /// Returns the outcomes that the changes would have now. The cluster must have adopted format 9.
+    async fn preview(
+        &self,
+        changes: Vec<(ClientId, IdentityChange)>,
+    ) -> Result<Vec<IdentityOutcome>, IdentitiesUnavailable>;
+
     /// Commits the changes and returns their outcomes in the same order. Changes of one client id are applied in order,
     /// but the call is not atomic. Disabling or deleting an identity ends its client's claim in the same log entry.
     async fn change(

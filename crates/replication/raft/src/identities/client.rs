@@ -30,6 +30,12 @@ type NumberedChange = (usize, (ClientId, IdentityChange));
 /// When the last count of a partition's identities began, and its result.
 type LastCount = Mutex<Option<(Instant, u64)>>;
 
+#[derive(Clone, Copy)]
+enum Mode {
+    Commit,
+    Preview,
+}
+
 pub struct IdentityClient {
     groups: Arc<Groups>,
     reader: IdentityReader,
@@ -85,11 +91,27 @@ impl IdentityClient {
         if count.await.map_err(|_| IdentitiesUnavailable)?? == 0 { Ok(None) } else { self.get(client_id).await }
     }
 
-    /// Commits one partition's changes in order, in log entries of a bounded size.
-    async fn change_partition(
+    async fn run(
+        &self,
+        changes: Vec<(ClientId, IdentityChange)>,
+        mode: Mode,
+    ) -> Result<Vec<IdentityOutcome>, IdentitiesUnavailable> {
+        let mut by_partition = BTreeMap::<PartitionId, Vec<NumberedChange>>::new();
+        for (position, change) in changes.into_iter().enumerate() {
+            by_partition.entry(self.groups.partition_of(&change.0)).or_default().push((position, change));
+        }
+        let runs = stream::iter(by_partition).map(|(partition, changes)| self.run_partition(partition, changes, mode));
+        let mut outcomes = runs.buffer_unordered(PARTITION_CONCURRENCY).try_concat().await?;
+        outcomes.sort_unstable_by_key(|(position, _)| *position);
+        Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
+    }
+
+    /// Sends one partition's changes in order, in batches of a bounded size.
+    async fn run_partition(
         &self,
         partition: PartitionId,
         changes: Vec<NumberedChange>,
+        mode: Mode,
     ) -> Result<Vec<(usize, IdentityOutcome)>, IdentitiesUnavailable> {
         let (mut changes, mut outcomes) = (changes.into_iter().peekable(), Vec::new());
         while changes.peek().is_some() {
@@ -102,7 +124,14 @@ impl IdentityClient {
                 positions.push(position);
                 batch.push(change);
             }
-            outcomes.extend(positions.into_iter().zip(self.writer.propose(partition, batch).await?));
+            let of_batch = match mode {
+                Mode::Commit => self.writer.propose(partition, batch).await?,
+                Mode::Preview => match self.reader.read(partition, &IdentityQuery::Preview(batch)).await {
+                    Some(IdentityReply::Preview(previewed)) => previewed,
+                    _ => return Err(IdentitiesUnavailable),
+                },
+            };
+            outcomes.extend(positions.into_iter().zip(of_batch));
         }
         Ok(outcomes)
     }
@@ -170,13 +199,13 @@ impl DeviceIdentities for IdentityClient {
         &self,
         changes: Vec<(ClientId, IdentityChange)>,
     ) -> Result<Vec<IdentityOutcome>, IdentitiesUnavailable> {
-        let mut by_partition = BTreeMap::<PartitionId, Vec<NumberedChange>>::new();
-        for (position, change) in changes.into_iter().enumerate() {
-            by_partition.entry(self.groups.partition_of(&change.0)).or_default().push((position, change));
-        }
-        let commits = stream::iter(by_partition).map(|(partition, changes)| self.change_partition(partition, changes));
-        let mut outcomes = commits.buffer_unordered(PARTITION_CONCURRENCY).try_concat().await?;
-        outcomes.sort_unstable_by_key(|(position, _)| *position);
-        Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
+        self.run(changes, Mode::Commit).await
+    }
+
+    async fn preview(
+        &self,
+        changes: Vec<(ClientId, IdentityChange)>,
+    ) -> Result<Vec<IdentityOutcome>, IdentitiesUnavailable> {
+        self.run(changes, Mode::Preview).await
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{config::RETRY_DELAY, groups::Groups, payload, reads::reader::Reader};
 use bytes::Bytes;
-use rollcall_identities::{Identity, IdentityPage, IdentityPageQuery};
+use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ pub(super) enum IdentityQuery {
     Page(IdentityPageQuery),
     /// Since [`rollcall_types::formats::IDENTITY_USAGE`].
     Usage(ClientId),
+    /// Since [`rollcall_types::formats::IDENTITY_PREVIEWS`].
+    Preview(Vec<(ClientId, IdentityChange)>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -27,6 +29,7 @@ pub(super) enum IdentityReply {
     Page(IdentityPage),
     /// The identity, and the user that holds the client id.
     Usage(Option<Identity>, Option<String>),
+    Preview(Vec<IdentityOutcome>),
 }
 
 pub(super) struct IdentityReader {
@@ -62,6 +65,9 @@ impl IdentityReader {
         (applied.index() >= point).then(|| match query {
             IdentityQuery::One(client_id) => IdentityReply::One(applied.state.identities.get(client_id).cloned()),
             IdentityQuery::Page(query) => IdentityReply::Page(applied.state.identities.page(query)),
+            IdentityQuery::Preview(changes) => {
+                IdentityReply::Preview(applied.state.identities.preview(changes.clone()))
+            }
             IdentityQuery::Usage(client_id) => {
                 let holder = applied.state.presence.record(client_id.as_str()).and_then(|record| record.holder(now));
                 IdentityReply::Usage(applied.state.identities.get(client_id).cloned(), holder.map(str::to_owned))

@@ -107,15 +107,13 @@ impl Partition {
 impl PartitionEntry {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, PayloadError> {
         let needed = self.presence.format_version().max(self.retained.format_version().unwrap_or(FORMAT_VERSION));
+        let needed = needed.max(self.identities.as_ref().map_or(FORMAT_VERSION, IdentityCommand::format_version));
         if let Some(fleets) = &self.fleets {
             let head = (&self.presence, &self.retained, &self.restore, &self.identities);
             return payload::encode_with_tail_as(needed.max(fleets.format_version()), &head, Some(fleets));
         }
-        if self.identities.is_some() || needed >= formats::IDENTITIES {
-            return payload::encode_as(
-                needed.max(formats::IDENTITIES),
-                &(&self.presence, &self.retained, &self.restore, &self.identities),
-            );
+        if needed >= formats::IDENTITIES {
+            return payload::encode_as(needed, &(&self.presence, &self.retained, &self.restore, &self.identities));
         }
         let retained = !self.retained.batches.is_empty();
         let of_restore = if self.restore.is_some() { formats::RESTORES } else { FORMAT_VERSION };

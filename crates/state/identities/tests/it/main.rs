@@ -96,3 +96,41 @@ fn keys_and_properties_have_limits() {
         assert_eq!(check(text, "v", 1), Err(InvalidIdentity::PropertyCharacter));
     }
 }
+
+/// Each character is the name of a property.
+fn with_properties(names: &str, value: &str) -> IdentityUpdate {
+    let properties = Some(names.chars().map(|name| (name.to_string(), value.to_owned())).collect());
+    IdentityUpdate { properties, ..update(1) }
+}
+
+#[test]
+fn a_merge_keeps_other_properties_in_their_order_and_respects_the_limit() {
+    let state = &mut IdentityState::default();
+    for (names, value, outcome, expected) in [
+        ("ab", "1", Outcome::Created, "a1b1"),
+        ("cb", "2", Outcome::Updated, "a1b2c2"),
+        ("cb", "2", Outcome::Unchanged, "a1b2c2"),
+        ("cdefghijk", "3", Outcome::TooManyProperties, "a1b2c2"),
+    ] {
+        assert_eq!(apply(state, "a", IdentityChange::Merge(with_properties(names, value)), u64::MAX).0, outcome);
+        let properties = state.get(&id("a")).unwrap().properties.iter();
+        assert_eq!(properties.flat_map(|(name, value)| [name.as_str(), value]).collect::<String>(), expected);
+    }
+}
+
+#[test]
+fn a_retry_has_the_same_outcomes_however_much_of_the_first_attempt_was_applied() {
+    let changes = ["new", "changed", "same"].map(|name| (id(name), put(with_properties("a", name))));
+    for applied in 0..=changes.len() {
+        let state = &mut IdentityState::default();
+        for name in ["changed", "same"] {
+            apply(state, name, put(with_properties("a", "same")), u64::MAX);
+        }
+        let previewed = state.preview(changes.to_vec());
+        state.apply(7, IdentityCommand { bytes_max: u64::MAX, changes: changes[..applied].to_vec() });
+        let retry = state.apply(8, IdentityCommand { bytes_max: u64::MAX, changes: changes.to_vec() }).outcomes;
+        let outcomes =
+            Vec::from_iter(retry.into_iter().zip(previewed).map(|(retry, before)| retry.after_retry(before)));
+        assert_eq!(outcomes, [Outcome::Created, Outcome::Updated, Outcome::Unchanged]);
+    }
+}

@@ -127,6 +127,10 @@ impl DeviceIdentities for Unconfigured {
         Err(IdentitiesUnavailable)
     }
 
+    async fn preview(&self, _: Vec<(ClientId, IdentityChange)>) -> Result<Vec<IdentityOutcome>, IdentitiesUnavailable> {
+        Err(IdentitiesUnavailable)
+    }
+
     async fn change(&self, _: Vec<(ClientId, IdentityChange)>) -> Result<Vec<IdentityOutcome>, IdentitiesUnavailable> {
         Err(IdentitiesUnavailable)
     }

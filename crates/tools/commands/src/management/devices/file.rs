@@ -39,6 +39,13 @@ enum Column {
     Unnamed,
 }
 
+#[derive(Clone, Copy, Default)]
+pub(super) struct Options {
+    /// The default for lines without keys.
+    pub(super) keyless: bool,
+    pub(super) merge: bool,
+}
+
 /// A checked file.
 #[derive(Default)]
 pub(super) struct Upload {
@@ -47,15 +54,15 @@ pub(super) struct Upload {
     /// The number of lines for which a new identity would get random keys.
     pub(super) generating: usize,
     pub(super) has_properties: bool,
-    keyless: bool,
+    options: Options,
     lines: usize,
     pub(super) line_of_client: BTreeMap<String, usize>,
 }
 
 impl Upload {
-    /// The errors name their lines, and never quote a key. `keyless` is the default for lines without keys.
-    pub(super) fn from_text(text: &str, keyless: bool) -> Result<Upload, Vec<String>> {
-        let mut upload = Upload { keyless, ..Upload::default() };
+    /// The errors name their lines, and never quote a key.
+    pub(super) fn from_text(text: &str, options: Options) -> Result<Upload, Vec<String>> {
+        let mut upload = Upload { options, ..Upload::default() };
         let mut add =
             |line: Result<(usize, Line), String>| line.and_then(|(number, line)| upload.add(number, line)).err();
         let errors: Vec<_> = if text.trim_start().starts_with(['{', '[']) {
@@ -89,7 +96,7 @@ impl Upload {
         self.lines = number;
         let Line { client_id, enabled, keyless, primary_key, secondary_key, properties, .. } = line;
         let has_no_key = primary_key.is_none() && secondary_key.is_none();
-        let keyless = keyless.or((self.keyless && has_no_key).then_some(true));
+        let keyless = keyless.or((self.options.keyless && has_no_key).then_some(true));
         self.generating += usize::from(has_no_key && keyless != Some(true));
         self.has_properties |= properties.is_some();
         let identity = GivenIdentity {
@@ -98,6 +105,7 @@ impl Upload {
             keyless,
             primary_key,
             secondary_key,
+            merge_properties: (self.options.merge && properties.is_some()).then_some(true),
             properties,
             ..GivenIdentity::default()
         };
@@ -191,7 +199,7 @@ mod tests {
     const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZg==";
 
     fn convert(text: &str) -> Result<String, Vec<String>> {
-        Upload::from_text(text, false).map(|upload| String::from_utf8_lossy(&upload.body).into_owned())
+        Upload::from_text(text, Options::default()).map(|upload| String::from_utf8_lossy(&upload.body).into_owned())
     }
 
     #[test]
@@ -210,7 +218,9 @@ mod tests {
     #[test]
     fn keyless_applies_only_to_rows_without_keys() {
         for (keyless, expected) in [(false, (1, 0)), (true, (0, 1))] {
-            let upload = Upload::from_text(&format!("client_id,secondary_key\na,{KEY}\nb,"), keyless).unwrap();
+            let upload =
+                Upload::from_text(&format!("client_id,secondary_key\na,{KEY}\nb,"), Options { keyless, merge: false })
+                    .unwrap();
             assert_eq!((upload.generating, String::from_utf8_lossy(&upload.body).matches("keyless").count()), expected);
         }
         assert!(convert(&format!(r#"{{"client_id":"a","keyless":true,"primary_key":"{KEY}"}}"#)).is_err());

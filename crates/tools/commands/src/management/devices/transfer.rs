@@ -1,6 +1,9 @@
 //! Implements `rollcall devices import` and `rollcall devices export`.
 
-use super::{file::Upload, properties::Omissions};
+use super::{
+    file::{Options, Upload},
+    properties::Omissions,
+};
 use crate::{
     management::{Api, arguments::ManagementArguments, received::Received},
     partial_file::PartialFile,
@@ -66,7 +69,7 @@ fn streaming_api(arguments: &ManagementArguments) -> Result<Api, Failure> {
     Api::streaming(arguments, IDLE_TIMEOUT)
 }
 
-fn read_and_check(path: &Path, keyless: bool) -> Result<Upload, Failure> {
+fn read_and_check(path: &Path, options: Options) -> Result<Upload, Failure> {
     let (name, mut bytes) = (path.display(), Vec::new());
     let mut read = |file: &mut dyn Read| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
     let size = match path == Path::new(STANDARD_STREAM) {
@@ -77,16 +80,16 @@ fn read_and_check(path: &Path, keyless: bool) -> Result<Upload, Failure> {
         return Err(Failure::new(format!("{name} is larger than 2 GiB; split it")));
     }
     let text = decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
-    Upload::from_text(&text, keyless).map_err(|errors| {
+    Upload::from_text(&text, options).map_err(|errors| {
         let errors = errors.into_iter().map(|error| format!("{name}: {error}"));
         Failure::from_messages(errors.chain(["nothing was imported".to_owned()]).collect())
     })
 }
 
 /// Only a merge depends on the stored identities. A dry run must also work without a cluster.
-fn merge_or_warn(upload: &mut Upload, api: Result<Api, Failure>, merge: bool) -> Result<(), Failure> {
+fn check_properties(upload: &Upload, api: Result<Api, Failure>, merge: bool) -> Result<(), Failure> {
     match api.and_then(|api| Omissions::read(upload, &api)) {
-        omissions if merge => upload.body = omissions?.merged_body(upload)?,
+        omissions if merge => omissions?.check_merge()?,
         Ok(omissions) => print_warnings(omissions.warning().as_slice()),
         Err(failure) => {
             let cause = failure.messages().join("; ");
@@ -97,10 +100,11 @@ fn merge_or_warn(upload: &mut Upload, api: Result<Api, Failure>, merge: bool) ->
 }
 
 pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
-    let (mut upload, as_json) = (read_and_check(&arguments.file, arguments.keyless)?, arguments.api.json);
+    let options = Options { keyless: arguments.keyless, merge: arguments.merge };
+    let (upload, as_json) = (read_and_check(&arguments.file, options)?, arguments.api.json);
     if arguments.dry_run {
         if upload.has_properties {
-            merge_or_warn(&mut upload, Api::new(&arguments.api), arguments.merge)?;
+            check_properties(&upload, Api::new(&arguments.api), arguments.merge)?;
         }
         let count = upload.count();
         if upload.generating > 0 {
@@ -114,7 +118,7 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     }
     let api = streaming_api(&arguments.api)?;
     if upload.has_properties {
-        merge_or_warn(&mut upload, Ok(api.clone()), arguments.merge)?;
+        check_properties(&upload, Ok(api.clone()), arguments.merge)?;
     }
     let bytes = upload.body.len() as u64;
     // The bar is hidden unless standard error is a terminal.
