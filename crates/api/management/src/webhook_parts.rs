@@ -2,7 +2,10 @@
 
 use rollcall_api_model::GivenWebhook;
 use rollcall_cluster::{ResourceKey, Resources};
-use rollcall_resources::{AlertRuleKind, ResourceKind as _, RuleKind, SinkKind, integration::RuleSettings};
+use rollcall_resources::{
+    AlertRuleKind, ResourceKind as _, RuleKind, SinkKind,
+    integration::{RuleSettings, RuleStatement},
+};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -10,11 +13,10 @@ use serde_json::{Map, Value, json};
 const REMARK: &str = "Webhook of the alert rule with this name";
 /// The fields of an alert event that a notification repeats.
 const FIELDS: &str = "event alert_id fleet rule kind clientid message reason since raised_at timestamp \
-                      online_devices offline_devices affected_devices";
+                      online_devices offline_devices affected_devices resync";
 /// `message` is the same in both events of an alert, so a reader needs this one.
 const TEXT: &str = "CASE payload.event WHEN 'alert.cleared' \
                     THEN concat('Cleared (', payload.reason, '): ', payload.message) ELSE payload.message END AS text";
-const CONDITION_START: &str = "WHERE payload.rule = '";
 
 pub(crate) fn keys(name: &str) -> [ResourceKey; 2] {
     [SinkKind::PATH, RuleKind::PATH].map(|kind| ResourceKey::new(kind, name))
@@ -41,7 +43,7 @@ pub(crate) fn sink(stored: Map<String, Value>, webhook: &GivenWebhook) -> Value 
 
 /// Returns the SQL condition that selects the alerts of one alert rule.
 fn condition(name: &str) -> String {
-    format!("{CONDITION_START}{}'", name.replace('\'', "''"))
+    format!("WHERE payload.rule = '{}'", name.replace('\'', "''"))
 }
 
 pub(crate) fn rule(name: &str) -> Value {
@@ -62,22 +64,24 @@ pub(crate) fn body<T: DeserializeOwned>(resources: &Resources, kind: &str, name:
 /// Returns the setting that keeps all alerts from a webhook.
 pub(crate) fn delivery_problem(resources: &Resources, name: &str) -> Option<String> {
     resources.get(&ResourceKey::new(AlertRuleKind::PATH, name))?;
-    let rule: RuleSettings = body(resources, RuleKind::PATH, name)?;
     let sink: Value = body(resources, SinkKind::PATH, name)?;
-    if sink["enabled"] == false || !rule.enabled {
-        return Some(format!("{} {name:?} is disabled", if rule.enabled { "sink" } else { "rule" }));
+    rule_problem(resources, name).or_else(|| (sink["enabled"] == false).then(|| format!("sink {name:?} is disabled")))
+}
+
+/// Returns why alerts do not reach the webhook's sink. A disabled sink still collects them.
+pub(crate) fn rule_problem(resources: &Resources, name: &str) -> Option<String> {
+    let rule: RuleSettings = body(resources, RuleKind::PATH, name)?;
+    if !rule.enabled {
+        return Some(format!("rule {name:?} is disabled"));
     }
-    selects_another_rule(name, &rule.sql)
+    selects_another_rule(name, &rule)
         .then(|| format!("the statement of rule {name:?} selects another alert rule; write {}", condition(name)))
 }
 
 /// A renamed or copied webhook keeps the old name in its statement. A test event cannot show that, because a user's own
 /// condition may reject it too.
-fn selects_another_rule(name: &str, sql: &str) -> bool {
-    let compact = |text: &str| text.split_whitespace().collect::<String>().replace("where", "WHERE");
-    let contains = |part: &str| compact(sql).contains(&compact(part));
-    let mut words = sql.split(|c: char| c.is_whitespace() || "()".contains(c));
-    contains(CONDITION_START) && !contains(&condition(name)) && !words.any(|word| word.eq_ignore_ascii_case("OR"))
+fn selects_another_rule(name: &str, rule: &RuleSettings) -> bool {
+    RuleStatement::compile(&rule.sql, rule.dialect, name).is_ok_and(|statement| statement.excludes("rule", name))
 }
 
 #[cfg(test)]
@@ -98,8 +102,11 @@ mod tests {
         ] {
             let mut rule: RuleSettings = serde_json::from_value(rule("old")).unwrap();
             rule.sql.push_str(suffix);
-            assert_eq!(selects_another_rule(name, &rule.sql), expected, "{name}{suffix}");
-            assert_eq!(selects_another_rule(name, &rule.sql.replace(" = ", "=")), expected, "{name}{suffix}");
+            assert_eq!(selects_another_rule(name, &rule), expected, "{name}{suffix}");
+            for test in ["payload.rule='old'", "kind != 'silent' AND ('old' = rule)", "rule IN ('old', 'older')"] {
+                let rule = RuleSettings { sql: rule.sql.replace("payload.rule = 'old'", test), ..rule.clone() };
+                assert_eq!(selects_another_rule(name, &rule), expected, "{name}: {test}{suffix}");
+            }
         }
     }
 

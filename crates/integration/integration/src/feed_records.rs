@@ -87,12 +87,22 @@ pub(crate) fn of_status(
             new_record(0, client_id.clone(), ("", ""), event_message(kind.topic(), event.to_string()))
         }
     };
-    let now = wall_clock().unix_ms();
+    repetition(&original, wall_clock().unix_ms())
+}
+
+/// Repeats the raise event of an open alert with its original time. Its clear may already be in the log, and a sink
+/// that compares times would discard that after a newer record.
+pub(crate) fn of_open_alert(node: &Integration, partition: PartitionId, raised: &FeedEntry) -> Option<Record> {
+    let id = MessageId::new(raised.at.0, partition.0, rand::random());
+    Some(Record { id, ..repetition(&of_entry(node, partition, raised)?, raised.at.0)? })
+}
+
+fn repetition(original: &Record, unix_ms: u64) -> Option<Record> {
     let mut event: Value = serde_json::from_slice(&original.message.payload).ok()?;
-    event.as_object_mut()?.extend([("timestamp".to_owned(), json!(now)), ("resync".to_owned(), json!(true))]);
+    event.as_object_mut()?.extend([("timestamp".to_owned(), json!(unix_ms)), ("resync".to_owned(), json!(true))]);
     let mut message = event_message(&original.message.topic, event.to_string());
     message.properties.user.push((RESYNC_PROPERTY.to_owned(), "true".to_owned()));
-    Some(new_record(now, client_id.clone(), (&original.username, &original.address), message))
+    Some(new_record(unix_ms, original.client_id.clone(), (&original.username, &original.address), message))
 }
 
 pub(crate) fn of_gap(node: &Integration, missing: MissingEvents) -> Option<Record> {

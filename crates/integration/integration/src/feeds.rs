@@ -84,7 +84,7 @@ impl FeedExport {
     }
 
     async fn commit_page(&mut self, exports: Vec<Export>, update: ResyncUpdate) -> Option<()> {
-        let pinned = self.leader.node.broker.exporter.pinned_group(&SpoolId::Sink(update.sink.clone()));
+        let pinned = self.leader.node.broker.exporter.pinned_group(&SpoolId::Sink(update.sink_name()));
         let Some(group) = pinned.filter(|group| *group != self.leader.group) else {
             return self.commit(exports, vec![update]).await;
         };
@@ -119,8 +119,8 @@ impl FeedExport {
             let planned = self.plan(feed_records::of_entry(&self.leader.node, self.partition, entry));
             bytes += planned.iter().map(Export::bytes).sum::<usize>();
             let planned = pinned.add(&self.leader, entry.position, planned);
+            self.resyncer.observe(entry);
             if matches!(entry.transition, Transition::Connected | Transition::Disconnected(_)) {
-                self.resyncer.observe(entry);
                 for spool in planned.iter().flat_map(|export| &export.dropped) {
                     let clients = dropped.entry(spool.clone()).or_default();
                     if clients.last() != Some(&entry.client_id) {

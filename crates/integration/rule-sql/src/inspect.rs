@@ -33,6 +33,19 @@ pub(crate) fn comparisons(tree: &Tree) -> impl Iterator<Item = (&[Segment], Oper
     })
 }
 
+pub(crate) fn excludes(names: &ResolvedNames, condition: &Node, field: &str, text: &str) -> bool {
+    let child_excludes = |child| excludes(names, child, field, text);
+    let is_other = |operand: &Node| operand.as_literal().and_then(Value::as_str).is_some_and(|other| other != text);
+    match condition.kind {
+        Kind::And => condition.children.iter().any(child_excludes),
+        Kind::Or => condition.children.iter().all(child_excludes),
+        Kind::Compare(Comparison::Equal) | Kind::In => tested_name(condition).is_some_and(|(path, positions)| {
+            event_field(names, path) == Some(field) && condition.children[positions].iter().all(is_other)
+        }),
+        _ => false,
+    }
+}
+
 /// Returns the name that a node tests, and the positions of the children that it is compared with.
 fn tested_name(node: &Node) -> Option<(&[Segment], Range<usize>)> {
     let (first, count) = (node.children.first()?.as_path(), node.children.len());

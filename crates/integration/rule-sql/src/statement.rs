@@ -242,6 +242,12 @@ impl Statement {
         inspect::comparisons(&self.tree)
     }
 
+    /// Returns true if `WHERE` requires other texts than this one in a field of the event, by `=` or `IN`.
+    #[must_use]
+    pub fn excludes(&self, field: &str, text: &str) -> bool {
+        self.condition().is_some_and(|condition| inspect::excludes(&self.tree.names, condition, field, text))
+    }
+
     /// Returns what may surprise the author of the statement.
     #[must_use]
     pub fn warnings(&self) -> Vec<Warning> {

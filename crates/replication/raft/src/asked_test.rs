@@ -94,4 +94,9 @@ fn the_query_for_last_transitions_and_its_result_keep_their_bytes() {
     let listed = exchange(ClientSelection::Listed(vec![client()]));
     let after = exchange(ClientSelection::After(Some(client())));
     hold_in(8, "last-transitions", &[("listed clients", listed), ("after a client", after)]);
+    hold_in(
+        9,
+        "open-alerts",
+        &[("after a client", PartitionQuery::OpenAlerts(ClientSelection::After(Some(client()))))],
+    );
 }

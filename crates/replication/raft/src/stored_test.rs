@@ -360,7 +360,7 @@ fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
     let snapshot = apply(2, 3, vec![Operation::GuardedClaim(details.clone())]);
     let seen = PartitionResponse {
         index: LogIndex(2),
-        result: query_state(&partition.presence, &PartitionQuery::Client(details.client_id.clone())),
+        result: query_state(&partition, &PartitionQuery::Client(details.client_id.clone())),
     };
     let ended = Offline { at: ClusterTime(1000), reason: DisconnectReason::KeepaliveTimeout };
     assert!(
@@ -460,7 +460,14 @@ fn device_identities_are_stored_in_format_7() {
     for ((what, present), bytes) in written.iter().zip(&stored) {
         assert_eq!((hex(present), present[0]), (hex(bytes), 7), "{what} is written in another way");
     }
-    assert_eq!(Partition::decode_command(&stored[0]), Ok(entry));
+    assert_eq!(Partition::decode_command(&stored[0]), Ok(entry.clone()));
     assert_eq!(PartitionOutcome::decode(&stored[1]), Ok(outcome));
     assert_eq!(<Partition as ReplicatedState>::decode(&stored[2]).unwrap(), partition);
+
+    let changes = vec![(ClientId::new("a").unwrap(), IdentityChange::Merge(update(Precondition::None, None)))];
+    let merge = PartitionEntry { identities: Some(IdentityCommand { bytes_max: 1 << 20, changes }), ..entry };
+    let written = merge.encode().unwrap();
+    let stored = stored_in(9, "property-merge", &[("an entry that merges properties", written.clone())]);
+    assert_eq!((hex(&written), written[0]), (hex(&stored[0]), 9));
+    assert_eq!(Partition::decode_command(&stored[0]), Ok(merge));
 }

@@ -33,7 +33,7 @@ fn unconfirmed_and_reissued_wills_keep_their_bytes_and_survive_a_snapshot() {
     let (mut reissued, housekeeping) = (kept.clone(), vec![MaintenanceStep::FireWills { limit: 1 }]);
     reissued.presence.apply(LogIndex(2), PartitionCommand { at: ClusterTime(1001), batches: Vec::new(), housekeeping });
     let query = PartitionQuery::ReissuedWills(client, Epoch(3));
-    let result = query_state(&reissued.presence, &query);
+    let result = query_state(&reissued, &query);
     hold_in(8, "will-reports", &[("a command and a query, with their results", (command, outcomes, query, result))]);
 
     let states = [("unconfirmed", &kept), ("reissued", &reissued)];

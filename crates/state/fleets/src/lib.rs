@@ -9,6 +9,7 @@
 
 mod activity;
 mod alert;
+mod announced;
 mod catalog;
 mod command;
 mod conditions;

@@ -63,7 +63,7 @@ pub(crate) struct OpenAlert {
     since_ms: u64,
     pub(crate) muted: bool,
     /// True once the raise event is emitted. Exactly these alerts emit a clear event.
-    announced: bool,
+    pub(crate) announced: bool,
 }
 
 impl Rules {

@@ -63,7 +63,7 @@ pub use snapshot::{Sections, Snapshot};
 pub use spool::coverage::{COVERAGE_HEARTBEAT_MS, Coverage, CoverageChange, CoverageGap};
 pub use spool::pinned::{PinnedChange, ReceiptAction, ReceiptChange};
 pub use spool::placement::{Placement, PlacementChange};
-pub use spool::resync::{Resync, ResyncAction, ResyncScan, ResyncUpdate, Resyncs, RuleHistory};
+pub use spool::resync::{Resync, ResyncAction, ResyncKind, ResyncScan, ResyncUpdate, Resyncs, RuleHistory};
 pub use spool::retries::{Deferred, SinkSpools};
 pub use spool::source_state::{SourceSession, SourceState};
 pub use spool::{Advance, Export, Health, Spool, SpoolAppend, SpoolChange, SpoolId, SpoolPosition, Spools};

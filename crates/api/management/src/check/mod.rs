@@ -85,6 +85,7 @@ async fn report(live: Live, changes: Arc<ChangeSet>) -> Option<Report> {
     );
     let mut findings =
         [of_policies, of_users, of_roles, of_blocks, of_deletions, of_settings.ok()?, of_selectors].concat();
+    findings.extend(webhooks::of_open_alerts(&live, &changes).await);
     findings.extend(revocations::of(&live, &changes).await);
     findings.sort_by_key(|finding| !finding.is_warning());
     Some(Report { findings, policy_impact })

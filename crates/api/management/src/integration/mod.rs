@@ -70,7 +70,7 @@ pub(super) async fn run<T>(
         IntegrationError::NoStatusRule => Problem::new(
             StatusCode::CONFLICT,
             "no_status_rule",
-            "no enabled rules send $events/client_connected or $events/client_disconnected to this sink",
+            "no enabled rules send $events/client_connected, $events/client_disconnected or alerts to this sink",
         ),
         IntegrationError::TargetUnavailable => Problem::unavailable(
             "target_unavailable",

@@ -1,4 +1,4 @@
-//! The endpoint that exports the current status of clients to a sink again.
+//! The endpoint that exports the current status of clients and the open alerts to a sink again.
 
 use super::{audit, run};
 use crate::{
@@ -18,7 +18,7 @@ use rollcall_http_gateway::{
 const CLIENT_IDS_MAX: usize = 1_000;
 const BODY_ERROR: &str = "the body must be empty, or {\"client_ids\":[\"…\"]} with at most 1000 ids";
 
-/// Starts exporting the current status of clients to a sink again.
+/// Starts exporting the current status of clients and the open alerts to a sink again.
 #[utoipa::path(
     post,
     path = "/api/v1/sinks/{name}/resync",

@@ -36,7 +36,7 @@ pub static EVENTS: [EventSchema; 13] = [
     event("$events/certificate_rejected", "certificate.rejected", &[CERTIFICATE]),
     event("$events/alarm_raised", "alarm.raised", &[ALARM]),
     event("$events/alarm_cleared", "alarm.cleared", &[ALARM]),
-    event("$rollcall-alerts/raised", "alert.raised", &[ALERT, FLEET_COUNTS]),
+    event("$rollcall-alerts/raised", "alert.raised", &[ALERT, FLEET_COUNTS, "resync"]),
     event("$rollcall-alerts/cleared", "alert.cleared", &[ALERT, FLEET_COUNTS, "reason"]),
 ];
 

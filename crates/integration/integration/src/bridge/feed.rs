@@ -60,7 +60,7 @@ pub(crate) async fn store_page(
     exports: Vec<Export>,
     update: ResyncUpdate,
 ) {
-    let (partition, spool) = (update.partition, SpoolId::Sink(update.sink.clone()));
+    let (partition, spool) = (update.partition, SpoolId::Sink(update.sink_name()));
     let revision = leader.inspect(|spools| spools.page_revision(partition));
     if change_group(leader, group, PinnedChange::Page { partition, cursor, spool, exports }).await {
         leader.try_change(SpoolChange::Pinned(PinnedChange::Progress { revision, update })).await;

@@ -1,5 +1,5 @@
-//! Keeps the last delivered record of a sink pending while a resync has more to add. Operators take a sink without
-//! pending records to be current.
+//! Keeps the last delivered record of a sink pending while a resync has more statuses to add. Operators take a sink
+//! without pending records to be current.
 
 use crate::leader::{GroupLeader, RETRY_DELAY};
 use rollcall_contracts::InboxLog as _;

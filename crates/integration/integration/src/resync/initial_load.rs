@@ -4,7 +4,7 @@ use super::{eligible_sinks, scans_of_group};
 use crate::{Integration, leader::GroupLeader, shared::CHECK_INTERVAL};
 use futures_util::future::try_join_all;
 use rollcall_contracts::InboxLog as _;
-use rollcall_inbox::{InboxQueryResponse, Query, SpoolChange};
+use rollcall_inbox::{InboxQueryResponse, Query, ResyncKind, SpoolChange};
 use rollcall_resources::integration::{CompiledRule, CompiledSink, IntegrationError};
 use rollcall_types::formats;
 use serde_json::json;
@@ -48,12 +48,15 @@ pub(crate) fn is_group_loading(leader: &GroupLeader, name: &str, sink: &Compiled
 /// Returns true if an initial load or a resync has more records to add.
 pub(crate) async fn is_loading(node: &Integration, name: &str, sink: &CompiledSink) -> Result<bool, IntegrationError> {
     let groups = node.replication.groups();
-    if !groups.can_write_format(formats::SINK_RESYNC) || !eligible_sinks(node).contains(name) {
-        return Ok(false);
+    let mut queries = Vec::new();
+    for kind in ResyncKind::ALL {
+        if groups.can_write_format(kind.format_version()) && eligible_sinks(node, kind).contains(name) {
+            let wanted = fingerprint(name, sink, &node.rules.load_full()).filter(|_| kind == ResyncKind::Statuses);
+            let query = |group| node.replication.inboxes().query(group, Query::IsLoading(kind.key(name), wanted));
+            queries.extend(groups.inbox_groups().map(query));
+        }
     }
-    let wanted = fingerprint(name, sink, &node.rules.load_full());
-    let query = |group| node.replication.inboxes().query(group, Query::IsLoading(name.into(), wanted));
-    let responses = try_join_all(groups.inbox_groups().map(query)).await.map_err(|_| IntegrationError::Unavailable)?;
+    let responses = try_join_all(queries).await.map_err(|_| IntegrationError::Unavailable)?;
     Ok(responses.iter().any(|(_, response)| matches!(response, InboxQueryResponse::HasResync(true))))
 }
 

@@ -1,4 +1,4 @@
-//! Exports the current status of clients again, to a sink that may hold an outdated one.
+//! Exports the current status of clients, or their open alerts, again to a sink that may have missed events.
 //!
 //! Requests and progress are in the inbox group's state. The statuses come from the client records and not from the feed,
 //! whose length is limited. The task that exports the feed stores them, so they are in order with its events.
@@ -17,7 +17,7 @@ pub(crate) use status_rules::StatusRules;
 use crate::{Integration, leader::GroupLeader};
 use rollcall_connectors::RESYNC_PROPERTY;
 use rollcall_contracts::{EventKind, InboxLog as _};
-use rollcall_inbox::{InboxMaintenance, Outcome, ResyncAction, ResyncUpdate, SpoolChange};
+use rollcall_inbox::{InboxMaintenance, Outcome, ResyncAction, ResyncKind, ResyncUpdate, SpoolChange};
 use rollcall_resources::integration::{DeadLetter, IntegrationError, decode_record, sinks_of_event, status_sinks_of};
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId, formats};
 use std::{
@@ -37,11 +37,15 @@ pub(crate) fn status_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
     status_sinks_of(&node.rules.load())
 }
 
-/// Returns the sinks that get connects or disconnects. One that lacks either may be counting events, so lost events
-/// request no resync for it.
-fn eligible_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
+/// Returns the sinks that get any of the events that this kind of resync repeats. One that lacks either connects or
+/// disconnects may be counting events, so lost events request no resync for it.
+fn eligible_sinks(node: &Integration, kind: ResyncKind) -> BTreeSet<Arc<str>> {
     let rules = node.rules.load_full();
-    &sinks_of_event(rules.iter(), EventKind::Connected) | &sinks_of_event(rules.iter(), EventKind::Disconnected)
+    let sinks_of = |event| sinks_of_event(rules.iter(), event);
+    match kind {
+        ResyncKind::Statuses => &sinks_of(EventKind::Connected) | &sinks_of(EventKind::Disconnected),
+        ResyncKind::Alerts => sinks_of(EventKind::AlertRaised),
+    }
 }
 
 /// Returns the clients of the connects and disconnects among the dead letters. Those of a resync count only if they are
@@ -80,13 +84,24 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
     if !node.replication.groups().can_write_format(formats::SINK_RESYNC) {
         return Err(IntegrationError::FormatNotAdopted);
     }
-    if !eligible_sinks(node).contains(sink) {
+    let mut kinds =
+        Vec::from_iter(ResyncKind::ALL.into_iter().filter(|kind| eligible_sinks(node, *kind).contains(sink)));
+    if kinds.is_empty() {
         return Err(IntegrationError::NoStatusRule);
     }
-    let mut updates = requests_for(node, sink, client_ids);
-    if updates.is_empty() {
-        let request = |partition| ResyncUpdate { partition, sink: sink.into(), action: ResyncAction::RequestAll };
-        updates.extend((0..node.replication.groups().topology().partitions).map(PartitionId).map(request));
+    if kinds.pop_if(|kind| !node.replication.groups().can_write_format(kind.format_version())).is_some() {
+        tracing::warn!(sink, "a resync omits the open alerts until format {} is adopted", formats::ALERT_RESYNC);
+    }
+    if kinds.is_empty() {
+        return Err(IntegrationError::FormatNotAdopted);
+    }
+    let mut updates = Vec::new();
+    for key in kinds.into_iter().map(|kind| kind.key(sink)) {
+        updates.extend(requests_for(node, &key, client_ids.clone()));
+        if client_ids.is_empty() {
+            let request = |partition| ResyncUpdate { partition, sink: key.clone(), action: ResyncAction::RequestAll };
+            updates.extend((0..node.replication.groups().topology().partitions).map(PartitionId).map(request));
+        }
     }
     for update in updates {
         propose(node, update).await?.then_some(()).ok_or(IntegrationError::Unavailable)?;

@@ -1,33 +1,47 @@
-//! A page of statuses that was read from a partition, and waits until the export of the feed has reached it.
+//! A page of statuses or alerts that was read from a partition, and waits until the export of the feed has reached it.
 
-use rollcall_inbox::ResyncAction;
-use rollcall_presence::{ClientSelection, FeedEntry, LastTransitions};
+use rollcall_contracts::alert_change_of;
+use rollcall_inbox::{ResyncAction, ResyncKind};
+use rollcall_presence::{ClientSelection, FeedEntry, LastTransitions, Transition};
 use rollcall_types::FeedPosition;
 use std::sync::Arc;
 
-pub(super) struct StatusPage {
+pub(super) struct Page {
+    pub(super) kind: ResyncKind,
     pub(super) sink: Arc<str>,
     pub(super) selection: ClientSelection,
     /// Ordered by client id.
     pub(super) found: LastTransitions,
 }
 
-impl StatusPage {
+impl Page {
     /// Returns true if no event that is older than the page follows the cursor.
     pub(super) fn is_due(&self, cursor: FeedPosition) -> bool {
         self.found.feed_end <= Some(cursor)
     }
 
-    /// Applies a connect or disconnect that is exported before the page.
+    /// Applies an event that is exported before the page.
     pub(super) fn observe(&mut self, entry: &Arc<FeedEntry>) {
-        if Some(entry.position) > self.found.feed_end
-            && let Ok(index) = self.found.clients.binary_search_by(|(id, _)| id.cmp(&entry.client_id))
-        {
-            self.found.clients[index].1 = Some(entry.clone());
+        if Some(entry.position) <= self.found.feed_end {
+            return;
+        }
+        let alert_id = |entry: &FeedEntry| alert_change_of(entry).map(|change| change.alert.id);
+        let first = self.found.clients.partition_point(|(id, _)| *id < entry.client_id);
+        for (_, last) in self.found.clients[first..].iter_mut().take_while(|(id, _)| *id == entry.client_id) {
+            match (self.kind, &entry.transition) {
+                (ResyncKind::Statuses, Transition::Connected | Transition::Disconnected(_)) => {
+                    *last = Some(entry.clone())
+                }
+                // The only later event of an open alert is its clear.
+                (ResyncKind::Alerts, Transition::Alert(_)) => {
+                    _ = last.take_if(|open| alert_id(open) == alert_id(entry))
+                }
+                _ => {}
+            }
         }
     }
 
-    /// Returns the progress after the first `count` clients were exported, if there is any.
+    /// Returns the progress after the first `count` items were exported, if there is any.
     pub(super) fn progress(&self, count: usize) -> Option<ResyncAction> {
         let exported = self.found.clients.get(..count)?;
         let is_last = self.found.is_complete && count == self.found.clients.len();
@@ -44,8 +58,9 @@ impl StatusPage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_presence::Transition;
-    use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, NodeId, Owner};
+    use rollcall_contracts::encode_alert_change;
+    use rollcall_fleets::{Alert, AlertChange, AlertCondition, AlertId, AlertRule, AlertSubject, ClearReason};
+    use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, NodeId, Owner, PartitionId};
 
     fn position(index: u64) -> FeedPosition {
         FeedPosition { index: LogIndex(index), ordinal: 0 }
@@ -63,10 +78,10 @@ mod tests {
         })
     }
 
-    fn page_at_10() -> StatusPage {
+    fn page_at_10() -> Page {
         let clients = ["a", "b"].map(|id| (ClientId::new(id).unwrap(), None)).to_vec();
         let found = LastTransitions { clients, is_complete: true, feed_end: Some(position(10)) };
-        StatusPage { sink: "out".into(), selection: ClientSelection::After(None), found }
+        Page { kind: ResyncKind::Statuses, sink: "out".into(), selection: ClientSelection::After(None), found }
     }
 
     #[test]
@@ -78,6 +93,32 @@ mod tests {
         }
         let statuses: Vec<_> = page.found.clients.into_iter().map(|(_, last)| last).collect();
         assert_eq!(statuses, [None, Some(connect("b", 11))]);
+    }
+
+    fn alert(number: u64, cleared: Option<ClearReason>) -> Arc<FeedEntry> {
+        let (entry, condition) = (connect("a", 11), AlertCondition::Offline { for_s: 1 });
+        let alert = Alert {
+            id: AlertId { raised_at_ms: 1, partition: PartitionId(0), number },
+            rule: Arc::new(AlertRule { name: "down".into(), fleet: "all".into(), condition, group: false }),
+            subject: AlertSubject::Device(entry.client_id.clone()),
+            since_ms: 0,
+            muted: false,
+        };
+        let transition = Transition::Alert(encode_alert_change(&AlertChange { alert, cleared }));
+        Arc::new(FeedEntry { transition, ..FeedEntry::clone(&entry) })
+    }
+
+    #[test]
+    fn an_alert_is_not_repeated_after_its_clear_and_is_never_a_status() {
+        let (mut statuses, mut alerts) = (page_at_10(), Page { kind: ResyncKind::Alerts, ..page_at_10() });
+        alerts.found.clients = [1, 2].map(|number| (ClientId::new("a").unwrap(), Some(alert(number, None)))).to_vec();
+        for entry in [connect("a", 11), alert(2, Some(ClearReason::Resolved)), alert(3, None)] {
+            statuses.observe(&entry);
+            alerts.observe(&entry);
+        }
+        let entries = |page: Page| Vec::from_iter(page.found.clients.into_iter().map(|(_, last)| last));
+        assert_eq!(entries(alerts), [Some(alert(1, None)), None]);
+        assert_eq!(entries(statuses), [Some(connect("a", 11)), None]);
     }
 
     #[test]

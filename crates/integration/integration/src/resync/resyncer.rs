@@ -1,8 +1,8 @@
 //! Works through the resyncs of one partition, no faster than each sink delivers the pages.
 
-use super::{eligible_sinks, page::StatusPage};
+use super::{eligible_sinks, page::Page};
 use crate::{feed_records, group_spools::GroupSpools, leader::GroupLeader};
-use rollcall_inbox::{Export, Resync, ResyncAction, ResyncUpdate, Spool, SpoolId};
+use rollcall_inbox::{Export, Resync, ResyncAction, ResyncKind, ResyncUpdate, Spool, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
 use rollcall_types::{FeedPosition, PartitionId, formats};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -28,7 +28,8 @@ struct SentPage {
 pub(crate) struct Resyncer {
     leader: GroupLeader,
     partition: PartitionId,
-    page: Option<StatusPage>,
+    page: Option<Page>,
+    /// By [`ResyncKind::key`].
     sent: BTreeMap<Arc<str>, SentPage>,
 }
 
@@ -37,7 +38,7 @@ impl Resyncer {
         Resyncer { leader, partition, page: None, sent: BTreeMap::new() }
     }
 
-    /// Call this for each connect and disconnect that the cursor passes.
+    /// Call this for each entry that the cursor passes.
     pub(crate) fn observe(&mut self, entry: &Arc<FeedEntry>) {
         if let Some(page) = &mut self.page {
             page.observe(entry);
@@ -53,11 +54,11 @@ impl Resyncer {
     pub(crate) async fn next_page(&mut self, cursor: FeedPosition) -> Option<(Vec<Export>, ResyncUpdate)> {
         let (node, partition) = (self.leader.node.clone(), self.partition);
         if self.page.is_none() {
-            let mut waiting = self.waiting_sinks();
+            let mut waiting = self.waiting_keys();
             if waiting.is_empty() || !node.replication.groups().can_write_format(formats::SINK_RESYNC) {
                 return None;
             }
-            let is_unknown = |sink: &str| !node.sinks.load().contains_key(sink);
+            let is_unknown = |key: &str| !node.sinks.load().contains_key(&ResyncKind::parse_key(key).1);
             let unknown = waiting.iter().find(|sink| is_unknown(sink)).cloned();
             if let Some(sink) = unknown {
                 // The request may be for a sink that this node does not know yet.
@@ -65,21 +66,29 @@ impl Resyncer {
                 return is_obsolete
                     .then_some((Vec::new(), ResyncUpdate { partition, sink, action: ResyncAction::Cancel }));
             }
-            // The others wait until they have a status rule.
-            let eligible = eligible_sinks(&node);
-            waiting.retain(|sink| eligible.contains(sink));
-            let (sink, selection) = self.choose(waiting).await?;
-            let found = node.replication.queries().last_transitions(partition, selection.clone()).await.ok()?;
-            self.page = Some(StatusPage { sink, selection, found });
+            // The others wait until a rule selects their events.
+            let eligible = ResyncKind::ALL.map(|kind| eligible_sinks(&node, kind));
+            waiting.retain(|key| {
+                let (kind, sink) = ResyncKind::parse_key(key);
+                eligible[kind as usize].contains(&sink)
+            });
+            let (key, selection) = self.choose(waiting).await?;
+            let ((kind, sink), queries) = (ResyncKind::parse_key(&key), node.replication.queries());
+            let found = match kind {
+                ResyncKind::Statuses => queries.last_transitions(partition, selection.clone()).await,
+                ResyncKind::Alerts => queries.open_alerts(partition, selection.clone()).await,
+            };
+            self.page = Some(Page { kind, sink, selection, found: found.ok()? });
         }
         let page = self.page.take_if(|page| page.is_due(cursor))?;
         let spool = self.spool_of(&page.sink).await?;
         // Without its rule, the page would count as exported although it has no records.
-        eligible_sinks(&node).contains(&page.sink).then_some(())?;
+        eligible_sinks(&node, page.kind).contains(&page.sink).then_some(())?;
         let (exports, count) = self.plan(&page)?;
         let action = page.progress(count)?;
         if matches!(action, ResyncAction::Scanned { next: None, .. }) {
-            tracing::info!(sink = &*page.sink, %partition, "exported the status of all clients again");
+            let what = if page.kind == ResyncKind::Alerts { "the open alerts" } else { "the status of all clients" };
+            tracing::info!(sink = &*page.sink, %partition, "exported {what} again");
         }
         let was_listed = matches!(page.selection, ClientSelection::Listed(_));
         let sent = SentPage {
@@ -88,45 +97,47 @@ impl Resyncer {
             first_sequence: spool.tail.sequence,
             was_listed,
         };
-        self.sent.insert(page.sink.clone(), sent);
-        Some((exports, ResyncUpdate { partition, sink: page.sink, action }))
+        let key = page.kind.key(&page.sink);
+        self.sent.insert(key.clone(), sent);
+        Some((exports, ResyncUpdate { partition, sink: key, action }))
     }
 
-    fn waiting_sinks(&mut self) -> Vec<Arc<str>> {
+    fn waiting_keys(&mut self) -> Vec<Arc<str>> {
         let waiting: Vec<_> =
-            self.leader.inspect(|spools| spools.resyncs().of(self.partition).map(|(sink, _)| sink.clone()).collect());
-        self.sent.retain(|sink, _| waiting.contains(sink));
+            self.leader.inspect(|spools| spools.resyncs().of(self.partition).map(|(key, _)| key.clone()).collect());
+        self.sent.retain(|key, _| waiting.contains(key));
         waiting
     }
 
-    /// Chooses the sink that has waited longest, and its next clients.
+    /// Chooses the resync that has waited longest, and its next clients.
     async fn choose(&self, waiting: Vec<Arc<str>>) -> Option<(Arc<str>, ClientSelection)> {
         let mut ready = Vec::new();
-        for sink in waiting {
-            if self.is_ready(&sink).await {
-                ready.push(sink);
+        for key in waiting {
+            if self.is_ready(&key).await {
+                ready.push(key);
             }
         }
-        let sink = ready.into_iter().min_by_key(|sink| self.sent.get(sink).map(|sent| sent.at))?;
-        let was_listed = self.sent.get(&sink).is_some_and(|sent| sent.was_listed);
+        let key = ready.into_iter().min_by_key(|key| self.sent.get(key).map(|sent| sent.at))?;
+        let was_listed = self.sent.get(&key).is_some_and(|sent| sent.was_listed);
         let selection = self.leader.inspect(|spools| {
-            let (_, Resync { clients, scan }) = spools.resyncs().of(self.partition).find(|(name, _)| **name == sink)?;
+            let (_, Resync { clients, scan }) = spools.resyncs().of(self.partition).find(|(name, _)| **name == key)?;
             Some(match scan {
                 Some(scan) if was_listed || clients.is_empty() => ClientSelection::After(scan.after.clone()),
                 _ => ClientSelection::Listed(clients.iter().take(LAST_TRANSITIONS_MAX).cloned().collect()),
             })
         })?;
-        Some((sink, selection))
+        Some((key, selection))
     }
 
     /// Returns true if the sink has free space and has reached its last page, so that at most two delay newer records.
-    async fn is_ready(&self, name: &Arc<str>) -> bool {
+    async fn is_ready(&self, key: &str) -> bool {
+        let name = &ResyncKind::parse_key(key).1;
         let Some(spool) = self.spool_of(name).await else { return false };
         let node = &self.leader.node;
         // The last delivered record stays pending until the next page arrives.
         let is_reached =
             |sent: &SentPage| sent.spool_number != spool.number || spool.head.sequence + 1 >= sent.first_sequence;
-        self.sent.get(name).is_none_or(is_reached)
+        self.sent.get(key).is_none_or(is_reached)
             && node.sinks.load().get(name).is_some_and(|sink| !node.broker.exporter.is_full(name, sink, false))
     }
 
@@ -141,18 +152,25 @@ impl Resyncer {
         }
     }
 
-    /// Returns the records for the first clients of the page, and the number of those clients. They cost no quota,
+    /// Returns the records for the first clients of the page, and the number of their items. They cost no quota,
     /// because they would take it from the devices that return after a restore.
-    fn plan(&self, page: &StatusPage) -> Option<(Vec<Export>, usize)> {
+    fn plan(&self, page: &Page) -> Option<(Vec<Export>, usize)> {
         let (node, id) = (&self.leader.node, SpoolId::Sink(page.sink.clone()));
         let limit = node.broker.exporter.spool_limit(&page.sink, node.sinks.load().get(&page.sink)?);
         let partitions = u64::from(node.replication.groups().topology().partitions.max(1));
         let bytes_max = PAGE_BYTES_MAX.min(limit / SPOOL_SHARE_DIVISOR / partitions);
         let (mut exports, mut bytes, mut count) = (Vec::new(), 0, 0);
-        for (client_id, last) in &page.found.clients {
-            let record = feed_records::of_status(node, self.partition, client_id, last.as_deref());
-            let planned = record.and_then(|record| feed_records::plan(node, &record));
-            let planned = planned.map_or_else(Vec::new, |planned| planned.exports);
+        // The progress is a client id, so the alerts of one client stay together.
+        for items in page.found.clients.chunk_by(|one, next| one.0 == next.0) {
+            let planned: Vec<_> = items
+                .iter()
+                .filter_map(|(client_id, last)| match page.kind {
+                    ResyncKind::Statuses => feed_records::of_status(node, self.partition, client_id, last.as_deref()),
+                    ResyncKind::Alerts => feed_records::of_open_alert(node, self.partition, last.as_deref()?),
+                })
+                .filter_map(|record| feed_records::plan(node, &record))
+                .flat_map(|planned| planned.exports)
+                .collect();
             if bytes > bytes_max || planned.iter().any(|export| export.dropped.contains(&id)) {
                 break;
             }
@@ -160,7 +178,7 @@ impl Resyncer {
                 bytes += export.record.spool_bytes();
                 exports.push(Export { spools: vec![id.clone()], dropped: Vec::new(), ..export });
             }
-            count += 1;
+            count += items.len();
         }
         Some((exports, count))
     }

@@ -21,7 +21,7 @@ pub enum IntegrationError {
     NotBlocking,
     #[error("too many connection tests are in progress")]
     TooManyTests,
-    #[error("no rules send connects or disconnects to this sink")]
+    #[error("no rules send connects, disconnects or alerts to this sink")]
     NoStatusRule,
     #[error("the cluster does not use the required stored format yet")]
     FormatNotAdopted,

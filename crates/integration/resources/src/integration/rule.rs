@@ -180,6 +180,12 @@ impl RuleStatement {
         self.parsed.filters()
     }
 
+    /// Returns true if `WHERE` requires other texts than this one in a field of the event.
+    #[must_use]
+    pub fn excludes(&self, field: &str, text: &str) -> bool {
+        self.parsed.excludes(field, text)
+    }
+
     pub(super) fn events(&self) -> impl Iterator<Item = &'static EventSchema> {
         EVENTS.iter().filter(move |event| self.matches_topic(event.topic))
     }

@@ -2,6 +2,7 @@
 
 use rollcall_cluster::{ResourceBody, ResourceKey, RestoreStep, RestoredItem, StoredResource};
 use rollcall_contracts::{EventKind, RestoreError};
+use rollcall_inbox::ResyncKind;
 use rollcall_resources::{
     ResourceKind as _, RuleKind, SinkKind, SourceKind,
     integration::{RuleSettings, sinks_of_event},
@@ -21,14 +22,18 @@ pub(super) fn resources(steps: &[RestoreStep]) -> impl Iterator<Item = (&Resourc
     })
 }
 
-/// Returns the sinks that get disconnects, also through a disabled rule. Only they can correct a status, because a
-/// restore leaves every client offline.
-pub(super) fn sinks_to_resync(steps: &[RestoreStep]) -> Vec<Arc<str>> {
+/// Returns the sinks that need this resync, also through a disabled rule.
+pub(super) fn sinks_to_resync(steps: &[RestoreStep], kind: ResyncKind) -> Vec<Arc<str>> {
+    let event = match kind {
+        // Only a disconnect can correct a status, because a restore leaves every client offline.
+        ResyncKind::Statuses => EventKind::Disconnected,
+        ResyncKind::Alerts => EventKind::AlertRaised,
+    };
     let rules = resources(steps).filter(|(key, _)| key.kind == RuleKind::PATH).filter_map(|(key, resource)| {
         let rule: RuleSettings = serde_json::from_str(&resource.content.body.0).ok()?;
         Some((key.name.as_str().to_owned(), RuleSettings { enabled: true, ..rule }))
     });
-    sinks_of_event(RuleKind::compile(rules.collect()).iter(), EventKind::Disconnected).into_iter().collect()
+    sinks_of_event(RuleKind::compile(rules.collect()).iter(), event).into_iter().collect()
 }
 
 /// Returns a warning for each sink that exports device status, because no resync covers clients that the backup lacks.
@@ -40,7 +45,11 @@ pub(super) fn status_warnings(steps: &[RestoreStep], restored_at_ms: u64) -> Vec
              or correct it with `rollcall sinks resync {sink} CLIENT_ID...`"
         )
     };
-    sinks_to_resync(steps).into_iter().filter(|sink| !is_status_table(steps, sink)).map(warning).collect()
+    sinks_to_resync(steps, ResyncKind::Statuses)
+        .into_iter()
+        .filter(|sink| !is_status_table(steps, sink))
+        .map(warning)
+        .collect()
 }
 
 /// Such a sink finds the missing clients in its table.
@@ -99,7 +108,7 @@ mod tests {
             step(0, "rules", r#"{"sql":"SELECT * FROM '$events/client_connected'","sinks":["on"]}"#),
             step(1, "rules", r#"{"sql":"SELECT * FROM '$events/client_disconnected'","sinks":["off"]}"#),
         ];
-        assert_eq!(sinks_to_resync(&steps), [Arc::<str>::from("off")]);
+        assert_eq!(sinks_to_resync(&steps, ResyncKind::Statuses), [Arc::<str>::from("off")]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use rollcall_contracts::{
 };
 use rollcall_fleets::FleetCommand;
 use rollcall_identities::{IdentityPageQuery, IdentityState};
-use rollcall_inbox::{InboxMaintenance, Outcome, RestoredSession, ResyncAction, ResyncUpdate, SpoolChange};
+use rollcall_inbox::{InboxMaintenance, Outcome, RestoredSession, ResyncAction, ResyncKind, ResyncUpdate, SpoolChange};
 use rollcall_raft::{
     Replication, RestoreClocks, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part,
     decode_source_state, partition_parts,
@@ -102,7 +102,7 @@ impl RestoreJob {
         let adopts_inboxes = head.has_sessions && self.wait_for_format(formats::DURATIONS).await.is_ok();
         let settings = end_times::age(&mut steps, head.taken_at, began_at);
         let mut expired = warnings::Expired { settings, ..Default::default() };
-        let sinks = integrations::sinks_to_resync(&steps);
+        let resyncs = ResyncKind::ALL.map(|kind| (kind, integrations::sinks_to_resync(&steps, kind)));
         // An interrupted attempt may have begun to disable them. This one then finishes that.
         let disables = options.disable_integrations || begun.next_access_part as usize > steps.len();
         let disabling = if disables { integrations::disabling_steps(head.id, &steps)? } else { Vec::new() };
@@ -128,7 +128,12 @@ impl RestoreJob {
             }
         }
         restored.warnings.extend(expired.warning(began_at.unix_ms().saturating_sub(head.taken_at.unix_ms())));
-        self.request_resyncs(&sinks, head.partitions).await?;
+        for (kind, sinks) in resyncs.iter().filter(|(_, sinks)| !sinks.is_empty()) {
+            match self.wait_for_format(kind.format_version()).await {
+                Ok(()) => self.request_resyncs(*kind, sinks, head.partitions).await?,
+                Err(_) => restored.warnings.push(warnings::about_skipped_resync(*kind, sinks)),
+            }
+        }
         self.complete(&begun).await?;
         Ok(restored)
     }
@@ -341,21 +346,13 @@ impl RestoreJob {
         Ok(sessions)
     }
 
-    /// Has the status of every client exported again. This includes those that were offline in the backup: they may have
-    /// connected afterwards, or their disconnect may have been lost with a spool.
-    async fn request_resyncs(&self, sinks: &[Arc<str>], partitions: u16) -> Result<(), RestoreError> {
-        if sinks.is_empty() {
-            return Ok(());
-        }
-        if self.wait_for_format(formats::SINK_RESYNC).await.is_err() {
-            tracing::warn!(
-                "sinks keep the old status of clients; run `rollcall sinks resync` once format 8 is adopted"
-            );
-            return Ok(());
-        }
+    /// Has every status or open alert exported again, because the backup lacks the sinks' spools. This includes the
+    /// clients that were offline in the backup, which may have connected afterwards.
+    async fn request_resyncs(&self, kind: ResyncKind, sinks: &[Arc<str>], partitions: u16) -> Result<(), RestoreError> {
         for partition in (0..partitions).map(PartitionId) {
-            let request = |sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll };
-            let change = SpoolChange::Resync { with: None, updates: sinks.iter().cloned().map(request).collect() };
+            let request =
+                |sink: &Arc<str>| ResyncUpdate { partition, sink: kind.key(sink), action: ResyncAction::RequestAll };
+            let change = SpoolChange::Resync { with: None, updates: sinks.iter().map(request).collect() };
             self.propose_to_inboxes(InboxGroup::for_partition(partition), InboxMaintenance::Spool(Box::new(change)))
                 .await?;
         }

@@ -2,7 +2,9 @@
 
 use crate::backup::integrations::resources;
 use rollcall_cluster::RestoreStep;
+use rollcall_inbox::ResyncKind;
 use rollcall_resources::{AlertRuleKind, ResourceKind as _};
+use std::sync::Arc;
 
 /// What has expired since the backup.
 #[derive(Default)]
@@ -29,11 +31,18 @@ impl Expired {
     }
 }
 
+pub(super) fn about_skipped_resync(kind: ResyncKind, sinks: &[Arc<str>]) -> String {
+    let (format, sinks) = (kind.format_version(), sinks.join(", "));
+    let what = if kind == ResyncKind::Alerts { "open alerts" } else { "the current status of clients" };
+    format!("these sinks may lack {what}: {sinks}. Run `rollcall sinks resync NAME` once format {format} is adopted")
+}
+
 pub(super) fn about_alerts(steps: &[RestoreStep], taken_at_ms: u64) -> Option<String> {
     resources(steps).any(|(key, _)| key.kind == AlertRuleKind::PATH).then(|| {
         format!(
-            "alerts that the old cluster raised after the backup (timestamp {taken_at_ms}) will get no clear event. \
-             Close them in the systems that received them; this cluster raises new ones for devices that are still affected"
+            "alerts that the old cluster raised after the backup (timestamp {taken_at_ms}), or whose clear event was \
+             still waiting for a sink, will get no clear event. In the systems that received alerts, close those that \
+             `rollcall alerts` does not list; this cluster raises new ones for devices that are still affected"
         )
     })
 }

@@ -3,6 +3,7 @@
 
 use crate::{
     backup::restore::partition_parts,
+    reads::open_alerts,
     replica::{
         ReplicatedState,
         partition::{Partition, PartitionEntry, PartitionOutcome},
@@ -16,7 +17,7 @@ use rollcall_fleets::{
 };
 use rollcall_identities::{DeviceKey, Identity, IdentityChange, IdentityCommand};
 use rollcall_presence::{
-    Batch, ClaimDetails, MaintenanceStep, Operation, PartitionCommand, PartitionLimits, invariants,
+    Batch, ClaimDetails, ClientSelection, MaintenanceStep, Operation, PartitionCommand, PartitionLimits, invariants,
 };
 use rollcall_retained::RetainedCommand;
 use rollcall_test_stored_bytes::{hold_in, stored_in};
@@ -247,4 +248,33 @@ fn fleets_keep_their_bytes() {
     hold_in(8, "fleet-extend-grace", &[("the command", FleetCommand::ExtendGrace)]);
     let mutes = vec![rollcall_fleets::Mute { fleet: "all".to_owned(), ..Default::default() }];
     hold_in(9, "fleet-set-mutes", &[("the command", FleetCommand::SetMutes { revision: 1, mutes })]);
+}
+
+#[test]
+fn pages_of_open_alerts_have_each_raised_alert_once_and_pass_healthy_devices() {
+    let (mut log, mut definitions) = (Log::empty(), definitions());
+    let down = definitions.rules[0].clone();
+    definitions.rules.push(AlertRule { name: "again".to_owned(), ..down.clone() });
+    definitions.rules.push(AlertRule { name: "any".to_owned(), group: true, ..down });
+    log.command(FleetCommand::Define(definitions));
+    (0..150).for_each(|number| log.connect(1, &format!("{}{number}", ["!", "z"][number % 2])));
+    log.maintain(FENCE);
+    let claim = |number| ClaimDetails { client_id: id(&format!("healthy-{number}")), ..minimal_claim() };
+    let operations = (0..9000).map(|number| Operation::Claim(Box::new(claim(number)))).collect();
+    let batch = Batch { owner: Owner { node: NodeId(2), ..OWNER }, first: OperationNumber(1), operations };
+    log.apply(|entry| entry.presence.batches.push(batch));
+    log.wait(60_000);
+    log.command(log.state.fleets.evaluation(&log.state.fleets.summaries(None), log.now).unwrap());
+
+    let (mut found, mut after) = (Vec::new(), Some(None));
+    while let Some(from) = after {
+        let page = open_alerts::page(&log.state, &ClientSelection::After(from));
+        found.extend(page.clients.iter().filter_map(|(_, entry)| alert_change_of(entry.as_ref()?)));
+        after = (!page.is_complete).then(|| Some(page.clients.last().unwrap().0.clone()));
+    }
+    found.sort_by_key(|change| change.alert.id);
+    assert_eq!((found.len(), found), (301, log.alerts()));
+
+    let listed = open_alerts::page(&log.state, &ClientSelection::Listed(vec![id("unknown"), id("z1")]));
+    assert_eq!(Vec::from_iter(listed.clients.iter().map(|(_, entry)| entry.is_some())), [false, true, true]);
 }

@@ -3,6 +3,7 @@
 pub(crate) mod applied_index;
 pub(crate) mod batch_pacing;
 pub(crate) mod displaced;
+pub(crate) mod open_alerts;
 pub(crate) mod presence_reads;
 pub(crate) mod queries;
 pub(crate) mod read_point;

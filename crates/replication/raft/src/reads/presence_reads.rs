@@ -11,6 +11,7 @@ use crate::{
     payload,
     reads::{
         displaced::{self, DisplacedClaim},
+        open_alerts,
         reader::Reader,
     },
     replica::{AppliedState, partition::Partition},
@@ -53,6 +54,8 @@ pub(crate) enum PartitionQuery {
     ReissuedWills(ClientId, Epoch),
     /// The epochs of the client's last claim and of the one before it. Since format version 9.
     Epochs(ClientId),
+    /// The raise events of the selected clients' open alerts. Since format version 9.
+    OpenAlerts(ClientSelection),
 }
 
 /// A partition's response to a query.
@@ -255,10 +258,11 @@ impl PresenceReads {
 
 /// Runs a query on the replica's current state, without a read point.
 fn query_replica(applied: &AppliedState<Partition>, look: &PartitionQuery) -> PartitionResponse {
-    PartitionResponse { index: applied.index(), result: query_state(&applied.state.presence, look) }
+    PartitionResponse { index: applied.index(), result: query_state(&applied.state, look) }
 }
 
-pub(crate) fn query_state(state: &PartitionState, look: &PartitionQuery) -> PartitionQueryResult {
+pub(crate) fn query_state(partition: &Partition, look: &PartitionQuery) -> PartitionQueryResult {
+    let state = &partition.presence;
     match look {
         PartitionQuery::Statuses(ids) => {
             let seen = |Status { online, epoch, node }| BatchStatusEntry { online, epoch, node };
@@ -270,6 +274,9 @@ pub(crate) fn query_state(state: &PartitionState, look: &PartitionQuery) -> Part
         ),
         PartitionQuery::LastTransitions(selection) => {
             PartitionQueryResult::LastTransitions(state.clients().last_transitions(selection))
+        }
+        PartitionQuery::OpenAlerts(selection) => {
+            PartitionQueryResult::LastTransitions(open_alerts::page(partition, selection))
         }
         PartitionQuery::Locations(ids) => PartitionQueryResult::Locations(state.locations(ids)),
         PartitionQuery::Observers(id) => PartitionQueryResult::Observers(state.observers_of(id)),

@@ -73,7 +73,20 @@ impl Queries {
         partition: PartitionId,
         selection: ClientSelection,
     ) -> Result<LastTransitions, StatusError> {
-        match self.reads.query(partition, PartitionQuery::LastTransitions(selection)).await?.result {
+        self.transitions(partition, PartitionQuery::LastTransitions(selection)).await
+    }
+
+    /// Returns the raise events of some clients' open alerts. The cluster must have adopted format 9.
+    pub async fn open_alerts(
+        &self,
+        partition: PartitionId,
+        selection: ClientSelection,
+    ) -> Result<LastTransitions, StatusError> {
+        self.transitions(partition, PartitionQuery::OpenAlerts(selection)).await
+    }
+
+    async fn transitions(&self, partition: PartitionId, query: PartitionQuery) -> Result<LastTransitions, StatusError> {
+        match self.reads.query(partition, query).await?.result {
             PartitionQueryResult::LastTransitions(found) => Ok(found),
             _ => Err(StatusError::NoQuorum),
         }

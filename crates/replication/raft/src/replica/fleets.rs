@@ -11,7 +11,7 @@ use rollcall_types::{ClientId, ClusterTime, LogIndex, Owner, PartitionId};
 use std::ops::Bound;
 
 /// The client id in the feed entry of an alert about a whole fleet.
-const FLEET_SUBJECT: &str = "$fleet";
+pub(crate) const FLEET_SUBJECT: &str = "$fleet";
 
 pub(crate) struct PartitionDirectory<'a> {
     presence: &'a PartitionState,

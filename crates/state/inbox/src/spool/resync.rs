@@ -1,13 +1,55 @@
-//! Tracks the clients whose current status must be exported to a sink again. These types are stored since format 8.
+//! Tracks the clients whose status or alerts must be exported to a sink again. These types are stored since format 8.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rollcall_types::{ClientId, PartitionId};
+use rollcall_types::{ClientId, PartitionId, formats};
 use serde::{Deserialize, Serialize};
 
 /// Once the listed client ids of one resync have this size, a further list starts a scan of all clients instead.
 const LISTED_BYTES_MAX: usize = 128 << 10;
+
+/// No resource name contains a slash.
+const ALERTS_SUFFIX: &str = "/alerts";
+
+/// What a resync exports. A sink's two resyncs are independent, because each waits until a rule selects its events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResyncKind {
+    Statuses,
+    /// Since [`rollcall_types::formats::ALERT_RESYNC`].
+    Alerts,
+}
+
+impl ResyncKind {
+    /// In the order of declaration, so that `kind as usize` is an index.
+    pub const ALL: [ResyncKind; 2] = [ResyncKind::Statuses, ResyncKind::Alerts];
+
+    /// Returns the key under which this resync of the sink is stored.
+    #[must_use]
+    pub fn key(self, sink: &str) -> Arc<str> {
+        match self {
+            ResyncKind::Statuses => sink.into(),
+            ResyncKind::Alerts => format!("{sink}{ALERTS_SUFFIX}").into(),
+        }
+    }
+
+    /// Returns the kind and the sink of a key.
+    #[must_use]
+    pub fn parse_key(key: &str) -> (ResyncKind, Arc<str>) {
+        match key.strip_suffix(ALERTS_SUFFIX) {
+            Some(sink) => (ResyncKind::Alerts, sink.into()),
+            None => (ResyncKind::Statuses, key.into()),
+        }
+    }
+
+    #[must_use]
+    pub fn format_version(self) -> u8 {
+        match self {
+            ResyncKind::Statuses => formats::SINK_RESYNC,
+            ResyncKind::Alerts => formats::ALERT_RESYNC,
+        }
+    }
+}
 
 /// The remaining work for one sink and one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +70,16 @@ pub struct ResyncScan {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResyncUpdate {
     pub partition: PartitionId,
+    /// A [`ResyncKind::key`]. For statuses, it is the sink's name.
     pub sink: Arc<str>,
     pub action: ResyncAction,
+}
+
+impl ResyncUpdate {
+    #[must_use]
+    pub fn sink_name(&self) -> Arc<str> {
+        ResyncKind::parse_key(&self.sink).1
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,11 +99,12 @@ pub enum ResyncAction {
 pub struct Resyncs(BTreeMap<(PartitionId, Arc<str>), Resync>);
 
 impl Resyncs {
-    /// Returns the unfinished resyncs of a partition, with the names of their sinks.
+    /// Returns the unfinished resyncs of a partition, with their keys.
     pub fn of(&self, partition: PartitionId) -> impl Iterator<Item = (&Arc<str>, &Resync)> {
         self.0.iter().filter(move |(key, _)| key.0 == partition).map(|((_, sink), resync)| (sink, resync))
     }
 
+    /// Returns true if the sink has an unfinished resync of statuses.
     #[must_use]
     pub fn has_sink(&self, name: &str) -> bool {
         self.0.keys().any(|(_, sink)| **sink == *name)
@@ -66,7 +117,7 @@ impl Resyncs {
     }
 
     pub(super) fn remove_sink(&mut self, name: &str) {
-        self.0.retain(|(_, sink), _| **sink != *name);
+        self.0.retain(|(_, key), _| *ResyncKind::parse_key(key).1 != *name);
     }
 
     pub(super) fn apply(&mut self, ResyncUpdate { partition, sink, action }: &ResyncUpdate) {

@@ -45,7 +45,7 @@ pub enum SinksCommand {
     /// Remove all dead letters of a sink.
     #[command(alias = "delete-dead-letters")]
     RemoveDeadLetters(SinkArguments),
-    /// Export the current status of clients to a sink again.
+    /// Export the current status of clients and the open alerts to a sink again.
     Resync(ResyncArguments),
     /// Keep the status of every device in a PostgreSQL table.
     ///

@@ -1,10 +1,10 @@
 //! One command sends the alerts of a new fleet to a webhook, and changes either everything or nothing.
 
-use super::{get, http_target, put, take};
+use super::{WITHIN, get, http_target, put, take};
 use crate::common::{cli, outcome};
-use rollcall_test_cluster::{Cluster, Options, config::ADMIN, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline, formats::await_format_8};
 use serde_json::{Value, json};
-use std::io::Write as _;
+use std::{collections::BTreeSet, io::Write as _};
 
 #[test]
 fn one_command_sends_offline_alerts_to_a_webhook() {
@@ -101,4 +101,49 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
     run("set down --fleet trucks --offline-for 1h", 0, "is stored");
     run("remove down", 0, "is removed");
     assert_eq!(counts(), [1, 0, 1, 0]);
+}
+
+#[test]
+fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
+    // Two nodes have no replica of a partition, and must query the third.
+    let options = || Options { replicas: 1, ..Options::beside_others() };
+    let (cluster, target, folder) = (Cluster::start(options()), http_target(), tempfile::tempdir().unwrap());
+    let run = |cluster: &Cluster, line: &str| {
+        deadline::until(line, WITHIN, || {
+            let (exit, text) = outcome(cli(cluster, (0, ADMIN), &Vec::from_iter(line.split(' '))).output());
+            if exit == Some(0) { Ok(text) } else { Err(text) }
+        })
+    };
+    let received = |count: usize| -> Vec<Value> {
+        take(&target, count).iter().map(|one| serde_json::from_slice(&one.body).unwrap()).collect()
+    };
+    let ids = |alerts: &[Value], field: &str| BTreeSet::from_iter(alerts.iter().map(|alert| alert[field].to_string()));
+    let open_trucks = |trucks: std::ops::Range<usize>| {
+        trucks.clone().for_each(|number| cluster.connect(0, &format!("truck-{number}")).disconnect().unwrap());
+        deadline::until("the alerts are open", WITHIN, || {
+            let alerts = get(&cluster, 0, "alerts")["alerts"].as_array().unwrap().clone();
+            if alerts.len() == trucks.end { Ok(ids(&alerts, "id")) } else { Err(format!("{alerts:?}")) }
+        })
+    };
+    let set = "alerts set down --fleet trucks --client-id truck-* --offline-for 1s";
+    run(&cluster, set);
+    let open = open_trucks(0..10);
+    let text = run(&cluster, &format!("{set} --no-test --webhook {}", target.url()));
+    assert!(text.contains("already open (10)") && text.contains("rollcall sinks resync down"), "{text}");
+    run(&cluster, "sinks resync down");
+    assert_eq!(ids(&received(10), "alert_id"), open);
+
+    target.respond_with(|_| Some(503));
+    let (open, file) = (open_trucks(10..20), folder.path().join("backup"));
+    run(&cluster, &format!("backup --output {}", file.display()));
+    drop(cluster);
+    let cluster = Cluster::awaiting_restore(options());
+    target.respond_with(|_| Some(200));
+    run(&cluster, &format!("restore {}", file.display()));
+    let repeated = received(20);
+    assert_eq!(ids(&repeated, "alert_id"), open);
+    assert!(repeated.iter().all(|alert| alert["event"] == "alert.raised" && alert["resync"] == true), "{repeated:?}");
+    assert!(repeated.iter().all(|alert| alert["timestamp"] == alert["raised_at"]), "{repeated:?}");
+    let _truck = cluster.connect(0, "truck-15");
+    assert_eq!(received(1)[0]["text"], "Cleared (resolved): truck-15: offline for 1 s");
 }
