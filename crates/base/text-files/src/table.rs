@@ -2,12 +2,11 @@
 //! and padded cells.
 
 use csv::{ReaderBuilder, StringRecord};
+use std::borrow::Cow;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many first lines.
 const HEADER_LINE_MAX: usize = 20;
-/// Bounds the search for the closing quote among the trailing spaces of a cell.
-const PADDING_BYTES_MAX: usize = 64;
 
 /// The header of a CSV file, and the text below it.
 pub struct Table<'a> {
@@ -15,7 +14,7 @@ pub struct Table<'a> {
     /// The 1-based number of the header's line.
     pub header_line: usize,
     delimiter: u8,
-    body: &'a str,
+    body: Cow<'a, str>,
     /// The column that identifies a row.
     key_column: usize,
     /// The column whose quoted cells keep their leading and trailing spaces, as a password must.
@@ -34,18 +33,41 @@ fn records(text: &str, delimiter: u8) -> csv::StringRecordsIntoIter<&[u8]> {
     builder.from_reader(text.as_bytes()).into_records()
 }
 
-/// Returns the cells. Spaces before an opening quote keep the CSV parser from seeing it, so such quotes are removed here.
 fn cells(record: &StringRecord) -> Vec<String> {
-    let unquoted =
-        |cell: &str| cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(cell).to_owned();
-    record.iter().map(str::trim).map(unquoted).collect()
+    record.iter().map(|cell| cell.trim().to_owned()).collect()
 }
 
-/// The parser appends what follows the closing quote, so the quoted text can be a prefix of the parsed one.
-fn is_padded_in_quotes(source: &str, parsed: &str, cell: &str) -> bool {
-    let prefixes = (parsed.trim_end().len()..=parsed.len()).take(PADDING_BYTES_MAX).filter_map(|end| parsed.get(..end));
-    let is_padded = |text: &str| !text.trim().is_empty() && text.trim() != text;
-    [cell, parsed].into_iter().chain(prefixes).any(|text| is_padded(text) && is_quoted(source, text))
+/// Splits the text after a quoted cell at its start, if that ends on the same line.
+fn split_quoted(text: &str) -> Option<(&str, &str)> {
+    let mut rest = text;
+    // A doubled quote closes one section and opens the next.
+    while let Some(inner) = rest.strip_prefix('"') {
+        rest = inner[inner.find(['"', '\n', '\r'])?..].strip_prefix('"')?;
+    }
+    (rest.len() < text.len()).then(|| text.split_at(text.len() - rest.len()))
+}
+
+/// Removes the spaces around quoted cells, because the parser recognizes a quote only directly after a delimiter.
+fn unpad_quotes(text: &str, delimiter: u8) -> Cow<'_, str> {
+    if !text.contains('"') {
+        return text.into();
+    }
+    let ends = [char::from(delimiter), '\n', '\r'];
+    let is_padding = |c: char| c.is_whitespace() && !ends.contains(&c);
+    let (mut unpadded, mut rest) = (String::with_capacity(text.len()), text);
+    while !rest.is_empty() {
+        if let Some((quoted, after)) = split_quoted(rest.trim_start_matches(is_padding))
+            && let after = after.trim_start_matches(is_padding)
+            && (after.is_empty() || after.starts_with(ends))
+        {
+            unpadded.push_str(quoted);
+            rest = after;
+        }
+        let (through_end, next) = rest.split_at(rest.find(ends).map_or(rest.len(), |at| at + 1));
+        unpadded.push_str(through_end);
+        rest = next;
+    }
+    unpadded.into()
 }
 
 fn is_quoted(source: &str, text: &str) -> bool {
@@ -66,7 +88,8 @@ impl<'a> Table<'a> {
         text.split_inclusive(['\n', '\r']).take(2 * HEADER_LINE_MAX).find_map(|line| {
             let start = end;
             end += line.len();
-            let split = |delimiter| Some((delimiter, cells(&records(line, delimiter).next()?.ok()?)));
+            let split =
+                |delimiter| Some((delimiter, cells(&records(&unpad_quotes(line, delimiter), delimiter).next()?.ok()?)));
             let has_key =
                 |(_, header): &(u8, Vec<String>)| header.iter().any(|name| keys.contains(&&*column_key(name)));
             // With a single column every delimiter fits, and the last one, the comma, wins.
@@ -81,7 +104,7 @@ impl<'a> Table<'a> {
                 header,
                 header_line: count_lines(&text[..start]) + 1,
                 delimiter,
-                body: &text[start..],
+                body: unpad_quotes(&text[start..], delimiter),
                 exact_column: None,
             })
         })
@@ -91,7 +114,7 @@ impl<'a> Table<'a> {
     /// header. The error names the line.
     pub fn rows(&self) -> impl Iterator<Item = Result<(usize, Vec<String>), String>> {
         let (mut offset, mut line) = (0, self.header_line);
-        records(self.body, self.delimiter).skip(1).filter_map(move |record| {
+        records(&self.body, self.delimiter).skip(1).filter_map(move |record| {
             let record = match record {
                 Ok(record) => record,
                 Err(error) => return Some(Err(format!("after line {line}: {error}"))),
@@ -116,7 +139,8 @@ impl<'a> Table<'a> {
                 return Some(Err(format!("line {line}: the row has more cells than the header")));
             }
             // Quoted spaces may be padding or part of the name, and a wrong guess would change another record.
-            if row.get(self.key_column).is_some_and(|key| is_padded_in_quotes(source, &record[self.key_column], key)) {
+            if record.get(self.key_column).is_some_and(|key| !["", key].contains(&key.trim()) && is_quoted(source, key))
+            {
                 // With swapped columns, the cell may be a password.
                 let column = &self.header[self.key_column];
                 return Some(Err(format!("line {line}: the {column:?} begins or ends with a space inside its quotes")));
@@ -146,6 +170,8 @@ mod tests {
             ("client_id,key\na,1\nb\n", ["2:a/1", "3:b/"]),
             ("Fleet, May\r\nsep=;\r\nKey;Client ID\r\n\r\n1; \"a\"\r\n;\r\n\"2;3\";b;;", ["5:1/a", "7:2;3/b"]),
             ("\"CLIENTID\"\tkey\ra,\t1\r\rb\t2\r", ["2:a,/1", "4:b/2"]),
+            ("client_id, \"k,y\"\na, \"1, 2\" \nb, \"5\"\" x\"", ["2:a/1, 2", "3:b/5\" x"]),
+            ("client_id,key\na,\"\"\"1\"\"\"\nb, \"2", ["2:a/\"1\"", "3:b/\"2"]),
             ("```csv\nclient_id\na\nb\n```\n", ["3:a", "4:b"]),
             ("client_id\na;b\n\"c,d\"", ["2:a;b", "3:c,d"]),
         ] {
