@@ -135,10 +135,9 @@ fn parse_json(number: usize, text: &str) -> Result<(usize, Line), String> {
     // The parser's own message may quote a key.
     serde_json::from_str(text.trim_start_matches('\u{feff}')).map(|line| (number, line)).map_err(|error| {
         let fields = "client_id and optionally enabled, keyless, primary_key, secondary_key and properties";
-        format!(
-            "line {number}, column {}: each line must be one JSON object with {fields}; {PROPERTIES_HINT}",
-            error.column()
-        )
+        let hint =
+            if text.contains("\"merge_properties\"") { "to merge properties, use --merge" } else { PROPERTIES_HINT };
+        format!("line {number}, column {}: each line must be one JSON object with {fields}; {hint}", error.column())
     })
 }
 

@@ -33,8 +33,7 @@ impl Omissions {
         while let Some((id, _)) =
             upload.line_of_client.range::<str, _>((Bound::Excluded(after.as_str()), Bound::Unbounded)).next()
         {
-            let before_id = &id[..id.floor_char_boundary(id.len() - 1)];
-            let page = page_after(before_id.max(&after))?;
+            let page = page_after(cursor_before(id).as_str().max(&after))?;
             for stored in page.device_identities {
                 let Some(&number) = upload.line_of_client.get(&stored.client_id) else { continue };
                 let given = serde_json::from_slice(lines[number - 1]).map_err(|_| invalid_line(number))?;
@@ -76,6 +75,15 @@ impl Omissions {
     }
 }
 
+/// Returns a text that sorts shortly before the id. Its prefix alone could precede most of the fleet.
+fn cursor_before(id: &str) -> String {
+    let mut cursor = id.to_owned();
+    if let Some(previous) = cursor.pop().and_then(|last| (' '..last).next_back()) {
+        cursor.extend([previous, char::MAX]);
+    }
+    cursor
+}
+
 fn invalid_line(number: usize) -> Failure {
     Failure::new(format!("line {number}: cannot compare the identity with the stored one"))
 }
@@ -108,7 +116,7 @@ mod tests {
     fn omitted_properties_are_found_by_reading_only_nearby_pages() {
         let file = "client_id,property.site,property.model\nd907,oslo,\n\nd000,rome,x\nd001,,\nneü,bern,";
         let (found, requests) = compare(file, "model site");
-        assert_eq!(requests, 4);
+        assert_eq!((requests, compare("client_id,property.site\nd9,oslo", "site").1), (3, 1));
         let warning = found.warning().unwrap();
         assert!(warning.starts_with("1 identity loses") && warning.contains(r#""model" of "d907""#), "{warning}");
         assert!(found.check_merge().is_ok());

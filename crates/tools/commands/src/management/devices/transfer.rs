@@ -99,6 +99,18 @@ fn check_properties(upload: &Upload, api: Result<Api, Failure>, merge: bool) -> 
     Ok(())
 }
 
+/// A node's own error says how far the import got, but a broken connection cannot.
+fn with_advice(failure: Failure, sent_bytes: u64) -> Failure {
+    let advice = match failure.messages() {
+        [message] if message.starts_with("request to") && sent_bytes > 0 => {
+            "if the node stopped during the import, a part of the file may be stored; importing it again is safe"
+        }
+        [message] if message.contains("merge_properties: unknown field") => "--merge needs release 0.5.0 on all nodes",
+        _ => return failure,
+    };
+    Failure::from_messages([failure.messages(), &[advice.to_owned()]].concat())
+}
+
 pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     let options = Options { keyless: arguments.keyless, merge: arguments.merge };
     let (upload, as_json) = (read_and_check(&arguments.file, options)?, arguments.api.json);
@@ -125,6 +137,7 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     let progress = ProgressBar::new(bytes);
     let mut body = progress.wrap_read(&upload.body[..]);
     let response = api.post_file("device-identities", bytes, SendBody::from_reader(&mut body));
+    let response = response.map_err(|failure| with_advice(failure, progress.position()));
     progress.finish_and_clear();
     let totals: Received<Imported> =
         serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))?;
@@ -161,4 +174,15 @@ fn copy_lines(from: impl Read, to: impl Write) -> io::Result<u64> {
         count += 1;
     }
     to.flush().map(|()| count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_connection_that_broke_during_the_upload_may_leave_an_unreported_part() {
+        let cases = [("request to a node failed", 1), ("request to a node failed", 0), ("401: wrong password", 1)];
+        assert_eq!(cases.map(|(message, sent)| with_advice(Failure::new(message), sent).messages().len()), [2, 1, 1]);
+    }
 }
