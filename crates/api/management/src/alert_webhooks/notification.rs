@@ -65,7 +65,10 @@ fn record(name: &str, alert_rule: &Value, rule: &RuleSettings) -> Result<Record,
     let statement = RuleStatement::compile(&rule.sql, rule.dialect, name).map_err(|error| error.to_string())?;
     let result = test_statement(&statement, record.clone(), true).map_err(|error| error.to_string())?;
     if result.rejected_by.is_some() {
-        return Err(format!("the statement of rule {name:?} does not select the event alert.test of {CLIENT_ID}"));
+        return Err(format!(
+            "the statement of rule {name:?} does not select the test, which has the client id {CLIENT_ID}. If its condition is \
+             right for real alerts, append `OR payload.event = 'alert.test'` to it"
+        ));
     }
     if let Some(output) = result.records.first() {
         Arc::make_mut(&mut record.message).payload = output.to_string().into_bytes();

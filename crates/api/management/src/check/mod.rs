@@ -15,6 +15,7 @@ mod revocations;
 mod webhooks;
 
 pub(crate) use change_set::ChangeSet;
+pub(crate) use webhooks::of_resync;
 
 use rollcall_api_model::ChangeFinding;
 use rollcall_contracts::ClusterPolicyImpact;

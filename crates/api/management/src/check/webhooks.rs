@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{ResourceKey, Resources};
 use rollcall_resources::{AlertRuleKind, ResourceKind as _, RuleKind, SinkKind};
+use rollcall_types::formats;
 use std::collections::BTreeSet;
 
 /// Returns the names of the webhooks that the changes touch and keep.
@@ -22,11 +23,21 @@ fn touched(changes: &ChangeSet) -> BTreeSet<&String> {
 
 pub(super) fn of(changes: &ChangeSet) -> Vec<ChangeFinding> {
     let (after, names) = (&changes.resources.after, touched(changes));
-    let of_inactive = |name: &str| {
-        let message = format!("its webhook receives none of these alerts, because {}", delivery_problem(after, name)?);
-        Some(ChangeFinding::warning("webhook_inactive", AlertRuleKind::PATH, name, message))
-    };
-    names.into_iter().flat_map(|name| [of_inactive(name), of_removed_headers(changes, name)]).flatten().collect()
+    names.into_iter().flat_map(|name| [of_inactive(after, name), of_removed_headers(changes, name)]).flatten().collect()
+}
+
+fn of_inactive(resources: &Resources, name: &str) -> Option<ChangeFinding> {
+    let message = format!("its webhook receives none of these alerts, because {}", delivery_problem(resources, name)?);
+    Some(ChangeFinding::warning("webhook_inactive", AlertRuleKind::PATH, name, message))
+}
+
+/// Returns why a resync that has started does not deliver the open alerts.
+pub(crate) fn of_resync(resources: &Resources, format: u8, sink: &str) -> Vec<ChangeFinding> {
+    let too_early = (format < formats::ALERT_RESYNC && resources.count(AlertRuleKind::PATH) > 0).then(|| {
+        let message = "a resync omits the open alerts until the cluster's upgrade is finished";
+        ChangeFinding::warning("alerts_not_sent", SinkKind::PATH, sink, message)
+    });
+    too_early.into_iter().chain(of_inactive(resources, sink).filter(|_| has_webhook(resources, sink))).collect()
 }
 
 /// Headers are write-only, so a user who adds one cannot see that it replaces the others.
@@ -63,7 +74,9 @@ async fn of_new_route(live: &Live, changes: &ChangeSet, name: &str) -> Option<Ch
         return Some(not_checked(AlertRuleKind::PATH, name, "its open alerts"));
     };
     let alerts = fleet.rules.get(name)?;
-    let count = alerts.fleet_alerts.open + if rule["group"] == true { 0 } else { alerts.device_alerts.open };
+    let [of_fleet, of_devices] =
+        [alerts.fleet_alerts, alerts.device_alerts].map(|all| all.open.saturating_sub(all.muted));
+    let count = if rule["group"] == true { of_fleet } else { of_fleet + of_devices };
     let message = format!(
         "its webhook may lack the alerts that are already open ({count}); to send them, run `rollcall sinks resync {name}`"
     );

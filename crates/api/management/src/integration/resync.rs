@@ -3,6 +3,7 @@
 use super::{audit, run};
 use crate::{
     call::Call,
+    check::{self, Report},
     condition,
     json_body::{IMPORT_BODY_BYTES_MAX, parse_body},
 };
@@ -40,5 +41,7 @@ pub(crate) async fn start(call: &Call<'_>, request: &mut Request, name: &str) ->
     let detail = if client_ids.is_empty() { "clients=all".to_owned() } else { format!("clients={}", client_ids.len()) };
     audit(call, AuditAction::ResyncSink, name, &detail).await?;
     run(call, call.deps.integration.resync(name, client_ids)).await?;
+    let findings = call.read_state(|state| check::of_resync(state.resources(), state.format_version_in_use(), name))?;
+    call.review.set_report(Report { findings, ..Report::default() });
     Ok(condition::no_content())
 }

@@ -148,7 +148,9 @@ mod tests {
             let text = json(AlertSubject::Fleet(Reading::default()), cleared);
             let event: Map<String, Value> = serde_json::from_str(&text).unwrap();
             let schema = EVENTS.iter().find(|schema| event["event"] == schema.name).unwrap();
-            let written: BTreeSet<&str> = event.keys().map(String::as_str).collect();
+            let mut written: BTreeSet<&str> = event.keys().map(String::as_str).collect();
+            // The export adds this field when it repeats an open alert.
+            written.extend(cleared.is_none().then_some("resync"));
             assert_eq!(schema.fields().collect::<BTreeSet<&str>>(), written);
         }
     }

@@ -89,9 +89,7 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
     if kinds.is_empty() {
         return Err(IntegrationError::NoStatusRule);
     }
-    if kinds.pop_if(|kind| !node.replication.groups().can_write_format(kind.format_version())).is_some() {
-        tracing::warn!(sink, "a resync omits the open alerts until format {} is adopted", formats::ALERT_RESYNC);
-    }
+    kinds.retain(|kind| node.replication.groups().can_write_format(kind.format_version()));
     if kinds.is_empty() {
         return Err(IntegrationError::FormatNotAdopted);
     }

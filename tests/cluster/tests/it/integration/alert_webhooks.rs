@@ -146,4 +146,8 @@ fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
     assert!(repeated.iter().all(|alert| alert["timestamp"] == alert["raised_at"]), "{repeated:?}");
     let _truck = cluster.connect(0, "truck-15");
     assert_eq!(received(1)[0]["text"], "Cleared (resolved): truck-15: offline for 1 s");
+
+    let rule = get(&cluster, 0, "rules/down").to_string().replace("'down'", "'other'");
+    put(&cluster, "rules/down", &serde_json::from_str(&rule).unwrap());
+    assert!(run(&cluster, "sinks resync down").contains("selects another alert rule"));
 }
