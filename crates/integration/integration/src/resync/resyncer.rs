@@ -2,6 +2,7 @@
 
 use super::{eligible_sinks, page::Page};
 use crate::{feed_records, group_spools::GroupSpools, leader::GroupLeader};
+use rollcall_contracts::wall_clock;
 use rollcall_inbox::{Export, Resync, ResyncAction, ResyncKind, ResyncUpdate, Spool, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
 use rollcall_types::{FeedPosition, PartitionId, formats};
@@ -160,6 +161,8 @@ impl Resyncer {
         let partitions = u64::from(node.replication.groups().topology().partitions.max(1));
         let bytes_max = PAGE_BYTES_MAX.min(limit / SPOOL_SHARE_DIVISOR / partitions);
         let (mut exports, mut bytes, mut count) = (Vec::new(), 0, 0);
+        // A spool's first export names its stream. The old time of an alert would repeat a name from before a restore.
+        let unix_ms = wall_clock().unix_ms();
         // The progress is a client id, so the alerts of one client stay together.
         for items in page.found.clients.chunk_by(|one, next| one.0 == next.0) {
             let planned: Vec<_> = items
@@ -176,7 +179,7 @@ impl Resyncer {
             }
             for export in planned.into_iter().filter(|export| export.spools.contains(&id)) {
                 bytes += export.record.spool_bytes();
-                exports.push(Export { spools: vec![id.clone()], dropped: Vec::new(), ..export });
+                exports.push(Export { record: export.record, unix_ms, spools: vec![id.clone()], dropped: Vec::new() });
             }
             count += items.len();
         }

@@ -97,7 +97,7 @@ pub enum Health {
 pub struct Spool {
     /// Names the spool's files. A group never reuses a number.
     pub number: u64,
-    /// The Unix time of the first record. With the number, it tells this spool from one in a restored cluster.
+    /// The Unix time of the first export. With the number, it tells this spool from one in a restored cluster.
     pub created_ms: u64,
     /// The start of the first pending record.
     pub head: SpoolPosition,

@@ -114,8 +114,13 @@ fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
             if exit == Some(0) { Ok(text) } else { Err(text) }
         })
     };
-    let received = |count: usize| -> Vec<Value> {
-        take(&target, count).iter().map(|one| serde_json::from_slice(&one.body).unwrap()).collect()
+    let mut event_ids = BTreeSet::new();
+    let mut received = |count: usize| -> Vec<Value> {
+        let requests = take(&target, count);
+        for id in requests.iter().map(|one| &one.headers["ce-id"]) {
+            assert!(event_ids.insert(id.clone()), "a receiver would drop {id} as a duplicate");
+        }
+        requests.iter().map(|one| serde_json::from_slice(&one.body).unwrap()).collect()
     };
     let ids = |alerts: &[Value], field: &str| BTreeSet::from_iter(alerts.iter().map(|alert| alert[field].to_string()));
     let open_trucks = |trucks: std::ops::Range<usize>| {
