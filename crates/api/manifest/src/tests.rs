@@ -251,6 +251,7 @@ fn passwords_are_read_from_a_spreadsheet() {
     {
         assert!(input.add_passwords(text).unwrap_err().starts_with(&format!("line {line}: ")), "{text}");
     }
+    assert_eq!(input.add_passwords("user,password\n\"b   \",y"), Ok(Vec::new()));
 }
 
 #[test]

@@ -15,8 +15,8 @@ pub struct Table<'a> {
     pub header_line: usize,
     delimiter: u8,
     body: Cow<'a, str>,
-    /// The column that identifies a row.
-    key_column: usize,
+    /// The column that names the record to change. A quoted cell with outer spaces in it is an error.
+    pub key_column: Option<usize>,
     /// The column whose quoted cells keep their leading and trailing spaces, as a password must.
     pub exact_column: Option<usize>,
 }
@@ -81,7 +81,7 @@ fn count_lines(text: &str) -> usize {
 
 impl<'a> Table<'a> {
     /// Finds the header: the first line that has a cell whose [`column_key`] is one of `keys`. The first of
-    /// them that the header has identifies the rows.
+    /// them that the header has is the default key column.
     #[must_use]
     pub fn find(text: &'a str, keys: &[&str]) -> Option<Self> {
         let mut end = 0;
@@ -100,7 +100,7 @@ impl<'a> Table<'a> {
                 .filter(has_key)
                 .max_by_key(|(_, header)| header.len())?;
             Some(Table {
-                key_column: keys.iter().find_map(|key| header.iter().position(|name| column_key(name) == *key))?,
+                key_column: keys.iter().find_map(|key| header.iter().position(|name| column_key(name) == *key)),
                 header,
                 header_line: count_lines(&text[..start]) + 1,
                 delimiter,
@@ -139,11 +139,14 @@ impl<'a> Table<'a> {
                 return Some(Err(format!("line {line}: the row has more cells than the header")));
             }
             // Quoted spaces may be padding or part of the name, and a wrong guess would change another record.
-            if record.get(self.key_column).is_some_and(|key| !["", key].contains(&key.trim()) && is_quoted(source, key))
+            if let Some(column) = self.key_column
+                && record.get(column).is_some_and(|key| !["", key].contains(&key.trim()) && is_quoted(source, key))
             {
                 // With swapped columns, the cell may be a password.
-                let column = &self.header[self.key_column];
-                return Some(Err(format!("line {line}: the {column:?} begins or ends with a space inside its quotes")));
+                return Some(Err(format!(
+                    "line {line}: the {:?} begins or ends with a space inside its quotes; if that is padding, remove it",
+                    self.header[column]
+                )));
             }
             // A table that was copied from Markdown ends with a code fence.
             if row == ["```"] {

@@ -19,9 +19,10 @@ pub struct Certificate {
 pub fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<Vec<Certificate>, String> {
     let list = TextFile::read(files, path)?;
     let no_header = || format!("{}: found no header with the column certificate_file", list.whole());
-    let table = Table::find(&list.text, FILE_COLUMNS).ok_or_else(no_header)?;
+    let mut table = Table::find(&list.text, FILE_COLUMNS).ok_or_else(no_header)?;
     let file = column(&table, FILE_COLUMNS).ok_or_else(no_header)?;
     let (client_id, state) = (column(&table, &["clientid", "deviceid"]), column(&table, &["state", "status"]));
+    table.key_column = client_id;
     report_unused_columns(&table, &[Some(file), client_id, state], &list, report);
     let mut certificates = Vec::new();
     for (at, cells) in rows(&table, &list)? {
@@ -81,5 +82,17 @@ mod tests {
         let bodies: Vec<_> = certificates.into_iter().map(|certificate| json!(certificate.body)).collect();
         assert_eq!(bodies, [json!({"certificate": pem, "client_id": "car", "state": "REVOKED"})]);
         assert_eq!(report.findings().iter().map(|finding| finding.at.line).collect::<Vec<_>>(), [Some(3), Some(4)]);
+    }
+
+    #[test]
+    fn quoted_spaces_are_rejected_only_around_a_client_id() {
+        let pem = "-----BEGIN CERTIFICATE-----\nMAMCAQE=\n-----END CERTIFICATE-----\n";
+        for (list, is_accepted) in [
+            ("certificate_file,client_id\n\"a.pem \",car", true),
+            ("certificate_file,client_id\na.pem,\" car\"", false),
+        ] {
+            let files = MemoryFiles(&[("d/list.csv", list), ("d/a.pem", pem)]);
+            assert_eq!(read(&files, Path::new("d/list.csv"), &mut Report::default()).is_ok(), is_accepted, "{list}");
+        }
     }
 }

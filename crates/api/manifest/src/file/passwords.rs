@@ -20,6 +20,8 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, (usize, String)>, Str
     let column = |key: &str| table.header.iter().position(|title| column_key(title) == key);
     let (name, password) = NAME_COLUMNS.iter().find_map(|key| column(key)).zip(column("password")).ok_or(NO_HEADER)?;
     table.exact_column = Some(password);
+    // The manifest names the users, so padding cannot select another one.
+    table.key_column = None;
     let mut passwords = BTreeMap::new();
     for row in table.rows() {
         let (line, cells) = row?;
