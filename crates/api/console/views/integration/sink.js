@@ -35,7 +35,7 @@ export function Sink({ name }) {
         ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
         ${status.spool_full && html`<${Notice} tone="bad">The spool is full (limit: ${bytes(status.spool_bytes_max)}).<//>`}
         ${status.problems?.map((problem) => html`<${Notice} tone="warn">${problem}<//>`)}
-        ${status.loading && html`<${Notice}>The current status of clients is being loaded into this sink.<//>`}
+        ${status.loading && html`<${Notice}>Client statuses or open alerts are being loaded into this sink.<//>`}
         ${warningNotices(settings?.warnings)}
         ${figures([
           { label: "Pending", value: number(status.pending) },
