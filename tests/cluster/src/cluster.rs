@@ -123,14 +123,21 @@ impl Cluster {
         cluster
     }
 
-    /// Nodes on loopback that run and serve nobody before a backup is restored.
+    /// Like [`Self::awaiting_restore`], but returns before the nodes listen.
     #[must_use]
-    pub fn awaiting_restore(options: Options) -> Self {
+    pub fn starting_for_restore(options: Options) -> Self {
         let mut cluster = Self::prepared(options, false, false);
         for node in &mut cluster.nodes {
             node.set_variable("ROLLCALL_CLUSTER__AWAIT_RESTORE", "true");
             node.start();
         }
+        cluster
+    }
+
+    /// Nodes on loopback that run and serve nobody before a backup is restored.
+    #[must_use]
+    pub fn awaiting_restore(options: Options) -> Self {
+        let cluster = Self::starting_for_restore(options);
         for node in &cluster.nodes {
             until(&format!("{} waits for a backup", node.name), READY_WITHIN, || {
                 let ready = http::request(node.addresses.admin, "GET", "/readyz", &[])?.text();

@@ -218,12 +218,7 @@ impl Api {
 
     /// Sends a GET request and returns the response body as a stream, without a size limit.
     fn stream(&self, path: &str) -> Result<ureq::Body, Failure> {
-        let request = self.agent.get(format!("{}/{path}", self.base));
-        let answer = match &self.authorization {
-            Some(authorization) => request.header("Authorization", authorization).call(),
-            None => request.call(),
-        };
-        match answer {
+        match self.request(path) {
             Ok(answer) if answer.status().is_success() => Ok(answer.into_body()),
             refused => self.read_response(refused).and(Err(Failure::new(format!("{}: no response", self.base)))),
         }
@@ -238,12 +233,17 @@ impl Api {
         self.read_response(request.header("Content-Type", "application/octet-stream").send(body))
     }
 
-    fn get(&self, path: &str) -> Result<Vec<u8>, Failure> {
+    /// Sends a GET request, and returns the response whatever its status.
+    fn request(&self, path: &str) -> Result<Response<ureq::Body>, ureq::Error> {
         let request = self.agent.get(format!("{}/{path}", self.base));
-        self.read_response(match &self.authorization {
+        match &self.authorization {
             Some(authorization) => request.header("Authorization", authorization).call(),
             None => request.call(),
-        })
+        }
+    }
+
+    fn get(&self, path: &str) -> Result<Vec<u8>, Failure> {
+        self.read_response(self.request(path))
     }
 
     fn delete(&self, path: &str) -> Result<Vec<u8>, Failure> {

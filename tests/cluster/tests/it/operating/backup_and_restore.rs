@@ -223,3 +223,14 @@ fn a_new_cluster_restores_a_backup_taken_under_load() {
         assert_eq!(broken, None);
     }
 }
+
+#[test]
+fn a_restore_waits_for_nodes_that_are_still_starting() {
+    let (cluster, folder) = (Cluster::beside_others(), tempfile::tempdir().unwrap());
+    let file = folder.path().join("backup").display().to_string();
+    assert_eq!(rollcall(&cluster, 0, ADMIN, &["backup", "--output", &file]).0, Some(0));
+    drop(cluster);
+    let cluster = Cluster::starting_for_restore(Options::beside_others());
+    let (code, text) = rollcall(&cluster, 2, ADMIN, &["restore", &file]);
+    assert!(code == Some(0) && text.contains("restored backup"), "{code:?} {text}");
+}

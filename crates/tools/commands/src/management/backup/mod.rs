@@ -2,6 +2,7 @@
 
 mod directory;
 mod scheduled;
+mod starting;
 
 use super::{
     Api,
@@ -128,6 +129,7 @@ pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
         return output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence);
     }
     let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
+    starting::wait_for_node(&api);
     let target = restore_target(&api, arguments.disable_integrations)?;
     let progress = progress_bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
     let body = progress.wrap_read(open()?);
