@@ -8,7 +8,7 @@ use super::{
 use crate::port::Port;
 use clap::Args;
 use rollcall_client::http::basic;
-use rollcall_terminal::{account::AccountArguments, failure::Failure};
+use rollcall_terminal::{account::AccountArguments, failure::Failure, output};
 use std::{
     env,
     ffi::OsString,
@@ -16,6 +16,7 @@ use std::{
 };
 
 const CA_FILE_VARIABLE: &str = "ROLLCALL_CA_FILE";
+const TOKEN_VARIABLE: &str = "ROLLCALL_TOKEN";
 
 #[derive(Args, Debug)]
 pub(crate) struct LoginArguments {
@@ -31,7 +32,7 @@ pub(crate) struct HttpLoginArguments {
     #[command(flatten)]
     login: LoginArguments,
     /// API token, used instead of a user. Prefer the environment variable: other users can read a command line.
-    #[arg(long, value_name = "TOKEN", env = "ROLLCALL_TOKEN", hide_env_values = true)]
+    #[arg(long, value_name = "TOKEN", env = TOKEN_VARIABLE, hide_env_values = true)]
     token: Option<String>,
     /// PEM file with the certificate authorities to trust for HTTPS, instead of the public ones. By default the
     /// context's.
@@ -58,8 +59,23 @@ struct Given {
     token: Option<String>,
 }
 
+/// Returns true if the value is not from the environment variable.
+fn is_flag(value: Option<&str>, variable: &str) -> bool {
+    value.is_some() && value != env::var(variable).ok().as_deref()
+}
+
 impl LoginArguments {
+    fn has_user_flag(&self) -> bool {
+        is_flag(self.account.user.as_deref(), "ROLLCALL_USER")
+    }
+
     pub(crate) fn target(&self, port: Port, url: Option<&str>, ca_file: Option<&Path>) -> Result<Target, Failure> {
+        // Other commands prefer the token, so a user would take this command's rights for those of the token.
+        if !self.has_user_flag() && env::var(TOKEN_VARIABLE).is_ok_and(|token| !token.trim().is_empty()) {
+            output::print_stderr(format_args!(
+                "warning: {TOKEN_VARIABLE} is ignored, because a token cannot log in over MQTT"
+            ));
+        }
         // The flag of `pub` and `sub` has a variable of its own, which takes precedence.
         let general = env::var_os(CA_FILE_VARIABLE).filter(|file| !file.is_empty()).map(PathBuf::from);
         self.resolve(port, url, None, ca_file.map(Path::to_path_buf).or(general))
@@ -114,10 +130,8 @@ impl HttpLoginArguments {
     }
 
     pub(crate) fn target(&self, port: Port, url: Option<&str>) -> Result<Target, Failure> {
-        let is_flag = |value: &Option<String>, variable| value.is_some() && *value != env::var(variable).ok();
         // `--user` takes precedence over a token in the environment, as any flag does over a variable.
-        let prefers_user =
-            is_flag(&self.login.account.user, "ROLLCALL_USER") && !is_flag(&self.token, "ROLLCALL_TOKEN");
+        let prefers_user = self.login.has_user_flag() && !is_flag(self.token.as_deref(), TOKEN_VARIABLE);
         let token = self.token.as_deref().map(str::trim).filter(|token| !token.is_empty() && !prefers_user);
         self.login.resolve(port, url, token, self.ca_file())
     }

@@ -98,6 +98,7 @@ fn a_token_sees_only_its_fleets_and_follows_their_changes() {
         ("fleets show trucks", "truck-*"),
         ("alerts", "truck-2"),
         ("alerts rules", "vehicles"),
+        ("pub commands x --url invalid://", "ROLLCALL_TOKEN is ignored"),
     ] {
         let mut command = cli(&cluster, (2, ADMIN), &line.split(' ').collect::<Vec<_>>());
         command.env_remove("ROLLCALL_USER").env_remove("ROLLCALL_PASSWORD").env("ROLLCALL_TOKEN", token);
