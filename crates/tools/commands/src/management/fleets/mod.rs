@@ -55,7 +55,7 @@ enum FleetsCommand {
     Devices(DevicesArguments),
     /// List the devices that disconnected most often in the last hour.
     Flapping(FlappingArguments),
-    /// Stop counting offline devices and clear their alerts, until they connect again.
+    /// Remove offline devices from all their fleets and clear their alerts, until they connect again.
     Retire(RetireArguments),
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct ExportArguments {
-    /// The file to write. By default, standard output.
+    /// The file to write or overwrite. By default, standard output.
     #[arg(value_name = "FILE")]
     pub(super) file: Option<PathBuf>,
     #[command(flatten)]
