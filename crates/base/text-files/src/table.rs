@@ -5,6 +5,7 @@ use csv::{ReaderBuilder, StringRecord};
 use std::borrow::Cow;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
+const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The header must be among this many first lines.
 const HEADER_LINE_MAX: usize = 20;
 
@@ -70,6 +71,16 @@ fn unpad_quotes(text: &str, delimiter: u8) -> Cow<'_, str> {
     unpadded.into()
 }
 
+/// Joining files leaves their byte-order marks at the start of lines, where they would become part of a cell.
+fn prepare_body(text: &str, delimiter: u8) -> Cow<'_, str> {
+    if !text.contains(BYTE_ORDER_MARK) {
+        return unpad_quotes(text, delimiter);
+    }
+    let lines = text.split_inclusive(['\n', '\r']).map(|line| line.trim_start_matches(BYTE_ORDER_MARK));
+    unpad_quotes(&lines.collect::<String>(), delimiter).into_owned().into()
+}
+
+/// `source` is the first line of the cell's row.
 fn is_quoted(source: &str, text: &str) -> bool {
     source.contains(&format!("\"{}\"", text.replace('"', "\"\"")))
 }
@@ -104,7 +115,7 @@ impl<'a> Table<'a> {
                 header,
                 header_line: count_lines(&text[..start]) + 1,
                 delimiter,
-                body: unpad_quotes(&text[start..], delimiter),
+                body: prepare_body(&text[start..], delimiter),
                 exact_column: None,
             })
         })
@@ -132,21 +143,8 @@ impl<'a> Table<'a> {
             {
                 exact.clone_into(&mut row[column]);
             }
-            if row.iter().any(|cell| cell.contains(['\n', '\r'])) {
-                return Some(Err(format!("line {line}: a cell contains a line break; is a quote missing?")));
-            }
-            if row.iter().skip(self.header.len()).any(|cell| !cell.is_empty()) {
-                return Some(Err(format!("line {line}: the row has more cells than the header")));
-            }
-            // Quoted spaces may be padding or part of the name, and a wrong guess would change another record.
-            if let Some(column) = self.key_column
-                && record.get(column).is_some_and(|key| !["", key].contains(&key.trim()) && is_quoted(source, key))
-            {
-                // With swapped columns, the cell may be a password.
-                return Some(Err(format!(
-                    "line {line}: the {:?} begins or ends with a space inside its quotes; if that is padding, remove it",
-                    self.header[column]
-                )));
+            if let Some(problem) = self.problem(&row, &record, source) {
+                return Some(Err(format!("line {line}: {problem}")));
             }
             // A table that was copied from Markdown ends with a code fence.
             if row == ["```"] {
@@ -155,6 +153,32 @@ impl<'a> Table<'a> {
             row.resize(self.header.len(), String::new());
             row.iter().any(|cell| !cell.is_empty()).then_some(Ok((line, row)))
         })
+    }
+
+    /// Quotes no cell, because with swapped columns any cell may be a password.
+    fn problem(&self, row: &[String], record: &StringRecord, source: &str) -> Option<String> {
+        let columns = self.header.len();
+        if row.iter().any(|cell| cell.contains(['\n', '\r'])) {
+            return Some("a cell contains a line break; is a quote missing?".to_owned());
+        }
+        if row.iter().skip(columns).any(|cell| !cell.is_empty()) {
+            return Some("the row has more cells than the header".to_owned());
+        }
+        if let [cell] = row
+            && columns > 1
+            && DELIMITERS.into_iter().any(|other| cell.split(char::from(other)).count() == columns)
+        {
+            let delimiter = char::from(self.delimiter);
+            return Some(format!(
+                "the whole row is one cell; separate its cells with {delimiter:?}, outside of quotes"
+            ));
+        }
+        // Quoted spaces may be padding or part of the name, and a wrong guess would change another record.
+        let column = self.key_column?;
+        let key = record.get(column).filter(|key| !["", key].contains(&key.trim()))?;
+        (key.contains(['\n', '\r']) || is_quoted(source, key)).then_some(())?;
+        let name = &self.header[column];
+        Some(format!("the {name:?} begins or ends with a space inside its quotes; if that is padding, remove it"))
     }
 }
 
@@ -175,6 +199,7 @@ mod tests {
             ("\"CLIENTID\"\tkey\ra,\t1\r\rb\t2\r", ["2:a,/1", "4:b/2"]),
             ("client_id, \"k,y\"\na, \"1, 2\" \nb, \"5\"\" x\"", ["2:a/1, 2", "3:b/5\" x"]),
             ("client_id,key\na,\"\"\"1\"\"\"\nb, \"2", ["2:a/\"1\"", "3:b/\"2"]),
+            ("client_id,key\r\n\u{feff}\"a\",1\r\n\u{feff}b,2", ["2:a/1", "3:b/2"]),
             ("```csv\nclient_id\na\nb\n```\n", ["3:a", "4:b"]),
             ("client_id\na;b\n\"c,d\"", ["2:a;b", "3:c,d"]),
         ] {
@@ -184,7 +209,7 @@ mod tests {
 
     #[test]
     fn spaces_around_a_key_are_padding_only_outside_its_quotes() {
-        for cell in ["\" a\"", "\"a \"", " \" a\"", "\"a\u{a0}\"", "\" a\" "] {
+        for cell in ["\" a\"", "\"a \"", " \" a\"", "\"a\u{a0}\"", "\"a\n\"", "\" a\" "] {
             let rows = read(&format!("site,client_id\nx,{cell}")).unwrap();
             assert!(rows.is_err_and(|error| error.starts_with("line 2:") && error.contains("space")), "{cell}");
         }
@@ -201,5 +226,9 @@ mod tests {
             read("client_id\na\n\"b\nc\n")
                 .is_some_and(|rows| rows.is_err_and(|error| error.starts_with("line 3: a cell")))
         );
+        for row in ["a;false", "\"a,false\""] {
+            let rows = read(&format!("client_id,enabled\n{row}")).unwrap();
+            assert!(rows.is_err_and(|error| error.starts_with("line 2: the whole row")), "{row}");
+        }
     }
 }
