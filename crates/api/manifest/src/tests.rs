@@ -252,6 +252,8 @@ fn passwords_are_read_from_a_spreadsheet() {
         assert!(input.add_passwords(text).unwrap_err().starts_with(&format!("line {line}: ")), "{text}");
     }
     assert_eq!(input.add_passwords("user,password\n\"b   \",y"), Ok(Vec::new()));
+    let mut input = read("[users]\nb = {}\n' b' = {}").unwrap();
+    assert!(input.add_passwords("user,password\n\" b\",y").unwrap_err().contains("space inside its quotes"));
 }
 
 #[test]

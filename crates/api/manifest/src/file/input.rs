@@ -73,7 +73,8 @@ impl Input {
 
     /// Adds the passwords of a CSV file to the users that were read. Returns the lines of other users.
     pub fn add_passwords(&mut self, text: &str) -> Result<Vec<usize>, String> {
-        let mut rows = passwords::parse(text)?;
+        let mut users = self.manifest.entries.iter().filter(|entry| entry.section == USERS);
+        let mut rows = passwords::parse(text, users.any(|user| user.name.trim() != user.name))?;
         for user in self.manifest.entries.iter_mut().filter(|entry| entry.section == USERS) {
             let Some((line, password)) = rows.remove(&user.name) else { continue };
             if self.passwords.insert(user.name.clone(), password.clone()).is_some_and(|other| other != password) {

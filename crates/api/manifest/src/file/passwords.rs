@@ -15,13 +15,13 @@ pub(super) fn check_length(password: &str) -> Result<(), String> {
 }
 
 /// Returns the line and password of each user. An error quotes no cell, because the columns may be swapped.
-pub(super) fn parse(text: &str) -> Result<BTreeMap<String, (usize, String)>, String> {
+pub(super) fn parse(text: &str, has_padded_names: bool) -> Result<BTreeMap<String, (usize, String)>, String> {
     let mut table = Table::find(text, NAME_COLUMNS).ok_or(NO_HEADER)?;
     let column = |key: &str| table.header.iter().position(|title| column_key(title) == key);
     let (name, password) = NAME_COLUMNS.iter().find_map(|key| column(key)).zip(column("password")).ok_or(NO_HEADER)?;
     table.exact_column = Some(password);
-    // The manifest names the users, so padding cannot select another one.
-    table.key_column = None;
+    // Quoted padding is ambiguous only if a user of the manifest has such spaces in its name.
+    table.key_column = has_padded_names.then_some(name);
     let mut passwords = BTreeMap::new();
     for row in table.rows() {
         let (line, cells) = row?;
