@@ -16,6 +16,10 @@ pub struct Table<'a> {
     pub header_line: usize,
     delimiter: u8,
     body: Cow<'a, str>,
+    /// The [`column_key`] of each cell of the header.
+    column_keys: Vec<String>,
+    /// The column by which the header was found, and the usual name of that column.
+    found_by: (usize, String),
     /// The column that names the record to change. A quoted cell with outer spaces in it is an error.
     pub key_column: Option<usize>,
     /// The column whose quoted cells keep their leading and trailing spaces, as a password must.
@@ -71,12 +75,15 @@ fn unpad_quotes(text: &str, delimiter: u8) -> Cow<'_, str> {
     unpadded.into()
 }
 
-/// Joining files leaves their byte-order marks at the start of lines, where they would become part of a cell.
-fn prepare_body(text: &str, delimiter: u8) -> Cow<'_, str> {
+/// In joined files, each header can have a byte-order mark. Only that of a repeated header is removed.
+fn prepare_body<'a>(text: &'a str, header_line: &str, delimiter: u8) -> Cow<'a, str> {
     if !text.contains(BYTE_ORDER_MARK) {
         return unpad_quotes(text, delimiter);
     }
-    let lines = text.split_inclusive(['\n', '\r']).map(|line| line.trim_start_matches(BYTE_ORDER_MARK));
+    let header = column_key(header_line);
+    let lines = text
+        .split_inclusive(['\n', '\r'])
+        .map(|line| line.strip_prefix(BYTE_ORDER_MARK).filter(|rest| column_key(rest) == header).unwrap_or(line));
     unpad_quotes(&lines.collect::<String>(), delimiter).into_owned().into()
 }
 
@@ -110,12 +117,16 @@ impl<'a> Table<'a> {
                 .filter_map(split)
                 .filter(has_key)
                 .max_by_key(|(_, header)| header.len())?;
+            let column_keys: Vec<_> = header.iter().map(|name| column_key(name)).collect();
+            let column = keys.iter().find_map(|key| column_keys.iter().position(|name| name == key))?;
             Some(Table {
-                key_column: keys.iter().find_map(|key| header.iter().position(|name| column_key(name) == *key)),
+                key_column: Some(column),
+                found_by: (column, (*keys.first()?).to_owned()),
+                column_keys,
                 header,
                 header_line: count_lines(&text[..start]) + 1,
                 delimiter,
-                body: prepare_body(&text[start..], delimiter),
+                body: prepare_body(&text[start..], line, delimiter),
                 exact_column: None,
             })
         })
@@ -155,11 +166,32 @@ impl<'a> Table<'a> {
         })
     }
 
+    /// Returns true if the row has the header's names in the same order.
+    #[must_use]
+    pub fn repeats_header(&self, row: &[String]) -> bool {
+        let key_at = |column| row.get(column).map(|cell: &String| column_key(cell)).unwrap_or_default();
+        self.column_keys.iter().enumerate().all(|(column, key)| key_at(column) == *key)
+    }
+
+    /// One name of the header is not enough, because `user` and `name` are also plausible values.
+    fn is_other_header(&self, row: &[String]) -> bool {
+        let ((column, usual_name), keys) = (&self.found_by, Vec::from_iter(row.iter().map(|cell| column_key(cell))));
+        let names = self.column_keys.iter().filter(|name| !name.is_empty() && keys.contains(name)).count();
+        (keys.get(*column) == Some(usual_name) || names > 1 && keys.contains(&self.column_keys[*column]))
+            && !self.repeats_header(row)
+    }
+
     /// Quotes no cell, because with swapped columns any cell may be a password.
     fn problem(&self, row: &[String], record: &StringRecord, source: &str) -> Option<String> {
         let columns = self.header.len();
         if row.iter().any(|cell| cell.contains(['\n', '\r'])) {
             return Some("a cell contains a line break; is a quote missing?".to_owned());
+        }
+        if row.iter().any(|cell| cell.contains(BYTE_ORDER_MARK)) {
+            return Some("a byte-order mark shows that another file begins here; keep the files separate".to_owned());
+        }
+        if self.is_other_header(row) {
+            return Some("the header appears again, with other columns; keep the files separate".to_owned());
         }
         if row.iter().skip(columns).any(|cell| !cell.is_empty()) {
             return Some("the row has more cells than the header".to_owned());
@@ -199,7 +231,7 @@ mod tests {
             ("\"CLIENTID\"\tkey\ra,\t1\r\rb\t2\r", ["2:a,/1", "4:b/2"]),
             ("client_id, \"k,y\"\na, \"1, 2\" \nb, \"5\"\" x\"", ["2:a/1, 2", "3:b/5\" x"]),
             ("client_id,key\na,\"\"\"1\"\"\"\nb, \"2", ["2:a/\"1\"", "3:b/\"2"]),
-            ("client_id,key\r\n\u{feff}\"a\",1\r\n\u{feff}b,2", ["2:a/1", "3:b/2"]),
+            ("client_id,key\r\n\u{feff}\"Client ID\",Key\r\nb,key", ["2:Client ID/Key", "3:b/key"]),
             ("```csv\nclient_id\na\nb\n```\n", ["3:a", "4:b"]),
             ("client_id\na;b\n\"c,d\"", ["2:a;b", "3:c,d"]),
         ] {
@@ -215,6 +247,14 @@ mod tests {
         }
         for row in ["x, a ", "x, \"a\" ", "x,\"a\" ", "\" x\",a\n\" \",\" \""] {
             assert_eq!(read(&format!("site,client_id\n{row}")), Some(Ok(vec!["2:x/a".to_owned()])), "{row}");
+        }
+    }
+
+    #[test]
+    fn a_joined_file_with_another_header_is_rejected() {
+        for rest in ["key,client_id", "Client ID,site", "\u{feff}id,site", "a\u{feff}client_id,key"] {
+            let rows = read(&format!("client_id,key\n{rest}")).unwrap();
+            assert!(rows.is_err_and(|error| error.starts_with("line 2:") && error.contains("separate")), "{rest}");
         }
     }
 

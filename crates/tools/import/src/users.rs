@@ -103,7 +103,7 @@ pub(crate) fn report_unused_columns(table: &Table<'_>, used: &[Option<usize>], f
 /// Returns the rows of a table. A malformed row is an error, because a missing quote also affects the rows below it.
 pub(crate) fn rows(table: &Table<'_>, file: &TextFile) -> Result<Vec<(Location, Vec<String>)>, String> {
     let located = |(line, cells)| (file.at(line), cells);
-    let rows = table.rows().filter(|row| !row.as_ref().is_ok_and(|(_, cells)| *cells == table.header));
+    let rows = table.rows().filter(|row| !row.as_ref().is_ok_and(|(_, cells)| table.repeats_header(cells)));
     rows.map(|row| row.map(located).map_err(|why| format!("{}: {why}", file.whole()))).collect()
 }
 
