@@ -16,10 +16,6 @@ pub struct Table<'a> {
     pub header_line: usize,
     delimiter: u8,
     body: Cow<'a, str>,
-    /// The [`column_key`] of each cell of the header.
-    column_keys: Vec<String>,
-    /// The column by which the header was found, and the usual name of that column.
-    found_by: (usize, String),
     /// The column that names the record to change. A quoted cell with outer spaces in it is an error.
     pub key_column: Option<usize>,
     /// The column whose quoted cells keep their leading and trailing spaces, as a password must.
@@ -117,12 +113,8 @@ impl<'a> Table<'a> {
                 .filter_map(split)
                 .filter(has_key)
                 .max_by_key(|(_, header)| header.len())?;
-            let column_keys: Vec<_> = header.iter().map(|name| column_key(name)).collect();
-            let column = keys.iter().find_map(|key| column_keys.iter().position(|name| name == key))?;
             Some(Table {
-                key_column: Some(column),
-                found_by: (column, (*keys.first()?).to_owned()),
-                column_keys,
+                key_column: keys.iter().find_map(|key| header.iter().position(|name| column_key(name) == *key)),
                 header,
                 header_line: count_lines(&text[..start]) + 1,
                 delimiter,
@@ -166,21 +158,6 @@ impl<'a> Table<'a> {
         })
     }
 
-    /// Returns true if the row has the header's names in the same order.
-    #[must_use]
-    pub fn repeats_header(&self, row: &[String]) -> bool {
-        let key_at = |column| row.get(column).map(|cell: &String| column_key(cell)).unwrap_or_default();
-        self.column_keys.iter().enumerate().all(|(column, key)| key_at(column) == *key)
-    }
-
-    /// One name of the header is not enough, because `user` and `name` are also plausible values.
-    fn is_other_header(&self, row: &[String]) -> bool {
-        let ((column, usual_name), keys) = (&self.found_by, Vec::from_iter(row.iter().map(|cell| column_key(cell))));
-        let names = self.column_keys.iter().filter(|name| !name.is_empty() && keys.contains(name)).count();
-        (keys.get(*column) == Some(usual_name) || names > 1 && keys.contains(&self.column_keys[*column]))
-            && !self.repeats_header(row)
-    }
-
     /// Quotes no cell, because with swapped columns any cell may be a password.
     fn problem(&self, row: &[String], record: &StringRecord, source: &str) -> Option<String> {
         let columns = self.header.len();
@@ -189,9 +166,6 @@ impl<'a> Table<'a> {
         }
         if row.iter().any(|cell| cell.contains(BYTE_ORDER_MARK)) {
             return Some("a byte-order mark shows that another file begins here; keep the files separate".to_owned());
-        }
-        if self.is_other_header(row) {
-            return Some("the header appears again, with other columns; keep the files separate".to_owned());
         }
         if row.iter().skip(columns).any(|cell| !cell.is_empty()) {
             return Some("the row has more cells than the header".to_owned());
@@ -251,8 +225,8 @@ mod tests {
     }
 
     #[test]
-    fn a_joined_file_with_another_header_is_rejected() {
-        for rest in ["key,client_id", "Client ID,site", "\u{feff}id,site", "a\u{feff}client_id,key"] {
+    fn the_byte_order_mark_of_another_header_is_rejected() {
+        for rest in ["\u{feff}id,site", "a\u{feff}client_id,key"] {
             let rows = read(&format!("client_id,key\n{rest}")).unwrap();
             assert!(rows.is_err_and(|error| error.starts_with("line 2:") && error.contains("separate")), "{rest}");
         }

@@ -9,6 +9,7 @@ use rollcall_text_files::{Table, column_key, spreadsheet_artifact};
 use std::{collections::HashMap, path::Path};
 
 pub(crate) const NAME_COLUMNS: &[&str] = &["username", "user", "userid", "login", "name"];
+const CREDENTIAL_COLUMNS: &[&str] = &["password", "passwordhash", "hash"];
 /// The server hashes a clear password with Argon2id, which is too slow for more than this many.
 const CLEAR_PASSWORDS_MAX: usize = 1000;
 
@@ -102,9 +103,27 @@ pub(crate) fn report_unused_columns(table: &Table<'_>, used: &[Option<usize>], f
 
 /// Returns the rows of a table. A malformed row is an error, because a missing quote also affects the rows below it.
 pub(crate) fn rows(table: &Table<'_>, file: &TextFile) -> Result<Vec<(Location, Vec<String>)>, String> {
-    let located = |(line, cells)| (file.at(line), cells);
-    let rows = table.rows().filter(|row| !row.as_ref().is_ok_and(|(_, cells)| table.repeats_header(cells)));
-    rows.map(|row| row.map(located).map_err(|why| format!("{}: {why}", file.whole()))).collect()
+    let keys = |cells: &[String]| Vec::from_iter(cells.iter().map(|cell| column_key(cell)));
+    let (header, mut rows) = (keys(&table.header), Vec::new());
+    for row in table.rows() {
+        let (line, cells) = row.map_err(|why| format!("{}: {why}", file.whole()))?;
+        match keys(&cells) {
+            names if names == header => {}
+            names if is_header(&names, table.key_column) => {
+                return Err(format!("{}: line {line}: another header begins; keep the files separate", file.whole()));
+            }
+            _ => rows.push((file.at(line), cells)),
+        }
+    }
+    Ok(rows)
+}
+
+/// The header of a joined file would become a login that anyone can guess, and can swap the names with the passwords.
+fn is_header(keys: &[String], name_column: Option<usize>) -> bool {
+    let has = |names: &[&str]| keys.iter().any(|key| names.contains(&key.as_str()));
+    let is_example_login =
+        name_column.is_some_and(|column| ["user", "name", "login"].contains(&&*keys[column])) && has(&["password"]);
+    has(NAME_COLUMNS) && has(CREDENTIAL_COLUMNS) && !is_example_login
 }
 
 /// Plans the import of a CSV file with the columns `username`, and `password` or `password_hash`.
@@ -154,6 +173,17 @@ mod tests {
             assert_eq!(names(&plan), ["0", "J\u{f6}rg M"]);
             assert!(plan.users[0].credential == Credential::Clear("a;b".to_owned()));
             assert_eq!(findings(&plan), "");
+        }
+    }
+
+    #[test]
+    fn the_header_of_a_joined_file_is_not_a_user() {
+        let joined = |row: &str| import(&format!("username,password\n{row}\nb,c"));
+        for row in ["user_id,password_hash", "password,user_id", "user,hash"] {
+            assert!(joined(row).is_err_and(|error| error.contains("line 2: another header")), "{row}");
+        }
+        for (row, count) in [("Username,Password", 1), ("user,password", 2), ("username,secret", 2)] {
+            assert_eq!(joined(row).unwrap().users.len(), count, "{row}");
         }
     }
 

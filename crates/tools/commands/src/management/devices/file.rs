@@ -163,10 +163,13 @@ fn columns(header: &[String]) -> Result<Vec<Column>, String> {
 }
 
 fn parse_row(number: usize, columns: &[Column], cells: Vec<String>) -> Result<(usize, Line), String> {
+    let names_id_column = |cell: &String| CLIENT_ID_COLUMNS.contains(&&*column_key(cell));
+    // The header of a joined file can have its columns in another order.
+    let is_header = cells.iter().any(names_id_column) && self::columns(&cells).is_ok();
     let mut line = Line::default();
     for (column, cell) in columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty()) {
         match column {
-            Column::ClientId if CLIENT_ID_COLUMNS.contains(&&*column_key(&cell)) => {
+            Column::ClientId if is_header || names_id_column(&cell) => {
                 return Err(format!("line {number}: the header appears again"));
             }
             Column::ClientId => line.client_id = cell,
@@ -231,6 +234,12 @@ mod tests {
         let lines: Vec<_> = errors.iter().filter_map(|error| error.split(':').next()).collect();
         assert_eq!(lines, ["line 2", "line 4"]);
         assert!(convert(r#"{"client_id":"Total"}"#).is_ok());
+    }
+
+    #[test]
+    fn the_header_of_a_joined_file_is_not_a_device() {
+        let errors = convert("client_id,property.site\na,client_id\nproperty.floor,client_id\n3,b").unwrap_err();
+        assert_eq!(errors, ["line 3: the header appears again"]);
     }
 
     #[test]
