@@ -25,7 +25,7 @@ pub fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<Vec<C
     table.key_column = client_id;
     report_unused_columns(&table, &[Some(file), client_id, state], &list, report);
     let mut certificates = Vec::new();
-    for (at, cells) in rows(&table, &list)? {
+    for (at, cells) in rows(&table, &list, report)? {
         let cell = |column: Option<usize>| column.map_or("", |index| cells[index].as_str());
         match registration(files, &path.with_file_name("").join(&cells[file]), cell(client_id), cell(state)) {
             Ok(body) => certificates.push(Certificate { at, body }),

@@ -102,7 +102,11 @@ pub(crate) fn report_unused_columns(table: &Table<'_>, used: &[Option<usize>], f
 }
 
 /// Returns the rows of a table. A malformed row is an error, because a missing quote also affects the rows below it.
-pub(crate) fn rows(table: &Table<'_>, file: &TextFile) -> Result<Vec<(Location, Vec<String>)>, String> {
+pub(crate) fn rows(
+    table: &Table<'_>,
+    file: &TextFile,
+    report: &mut Report,
+) -> Result<Vec<(Location, Vec<String>)>, String> {
     let keys = |cells: &[String]| Vec::from_iter(cells.iter().map(|cell| column_key(cell)));
     let (header, mut rows) = (keys(&table.header), Vec::new());
     for row in table.rows() {
@@ -112,7 +116,13 @@ pub(crate) fn rows(table: &Table<'_>, file: &TextFile) -> Result<Vec<(Location, 
             names if is_header(&names, table.key_column) => {
                 return Err(format!("{}: line {line}: another header begins; keep the files separate", file.whole()));
             }
-            _ => rows.push((file.at(line), cells)),
+            names => {
+                if names.iter().any(|name| name == "password" || NAME_COLUMNS.contains(&name.as_str())) {
+                    report
+                        .differs(&file.at(line), "this row resembles the header of a joined file, but is read as data");
+                }
+                rows.push((file.at(line), cells));
+            }
         }
     }
     Ok(rows)
@@ -140,7 +150,7 @@ pub fn plan(files: &dyn Files, path: &Path) -> Result<Plan, String> {
     }
     report_unused_columns(&table, &[Some(name), password, hash], &file, &mut report);
     let mut candidates = Vec::new();
-    for (at, cells) in rows(&table, &file)? {
+    for (at, cells) in rows(&table, &file, &mut report)? {
         let cell = |column: Option<usize>| column.map_or("", |index| cells[index].as_str());
         let credential = match (cell(password), cell(hash)) {
             (password, "") => Ok(Credential::Clear(password.to_owned())),
@@ -182,8 +192,11 @@ mod tests {
         for row in ["user_id,password_hash", "password,user_id", "user,hash"] {
             assert!(joined(row).is_err_and(|error| error.contains("line 2: another header")), "{row}");
         }
-        for (row, count) in [("Username,Password", 1), ("user,password", 2), ("username,secret", 2)] {
-            assert_eq!(joined(row).unwrap().users.len(), count, "{row}");
+        for (row, count) in
+            [("Username,Password", 1), ("user,password", 2), ("username,pass", 2), ("email,password", 2)]
+        {
+            let plan = joined(row).unwrap();
+            assert_eq!((plan.users.len(), findings(&plan).contains("resembles")), (count, count == 2), "{row}");
         }
     }
 

@@ -134,7 +134,7 @@ fn read_csv(file: &TextFile, report: &mut Report) -> Result<Vec<Record>, String>
             is_superuser,
         }
     };
-    Ok(rows(&table, file)?.into_iter().map(record).collect())
+    Ok(rows(&table, file, report)?.into_iter().map(record).collect())
 }
 
 /// Reads an array of objects, or one object per line. Objects are parsed one by one, to know their lines.
