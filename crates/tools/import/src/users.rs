@@ -9,6 +9,8 @@ use rollcall_text_files::{Table, column_key, spreadsheet_artifact};
 use std::{collections::HashMap, path::Path};
 
 pub(crate) const NAME_COLUMNS: &[&str] = &["username", "user", "userid", "login", "name"];
+/// The names of the name column that are also plausible values.
+const ORDINARY_WORDS: &[&str] = &["user", "name", "login"];
 const CREDENTIAL_COLUMNS: &[&str] = &["password", "passwordhash", "hash"];
 /// The server hashes a clear password with Argon2id, which is too slow for more than this many.
 const CLEAR_PASSWORDS_MAX: usize = 1000;
@@ -111,19 +113,25 @@ pub(crate) fn rows(
     let (header, mut rows) = (keys(&table.header), Vec::new());
     for row in table.rows() {
         let (line, cells) = row.map_err(|why| format!("{}: {why}", file.whole()))?;
-        match keys(&cells) {
-            names if names == header => {}
-            names if is_header(&names, table.key_column) => {
-                return Err(format!("{}: line {line}: another header begins; keep the files separate", file.whole()));
-            }
-            names => {
-                if names.iter().any(|name| name == "password" || NAME_COLUMNS.contains(&name.as_str())) {
-                    report
-                        .differs(&file.at(line), "this row resembles the header of a joined file, but is read as data");
-                }
-                rows.push((file.at(line), cells));
+        let mut names = keys(&cells);
+        if names == header {
+            continue;
+        }
+        // In another column, such a word is a value, like the role `user`.
+        for (name, title) in names.iter_mut().zip(&header) {
+            let is_login_column =
+                NAME_COLUMNS.contains(&title.as_str()) || CREDENTIAL_COLUMNS.contains(&title.as_str());
+            if !is_login_column && ORDINARY_WORDS.contains(&name.as_str()) {
+                name.clear();
             }
         }
+        if is_header(&names, table.key_column) {
+            return Err(format!("{}: line {line}: another header begins; keep the files separate", file.whole()));
+        }
+        if names.iter().any(|name| name == "password" || NAME_COLUMNS.contains(&name.as_str())) {
+            report.differs(&file.at(line), "this row resembles the header of a joined file, but is read as data");
+        }
+        rows.push((file.at(line), cells));
     }
     Ok(rows)
 }
@@ -132,7 +140,7 @@ pub(crate) fn rows(
 fn is_header(keys: &[String], name_column: Option<usize>) -> bool {
     let has = |names: &[&str]| keys.iter().any(|key| names.contains(&key.as_str()));
     let is_example_login =
-        name_column.is_some_and(|column| ["user", "name", "login"].contains(&&*keys[column])) && has(&["password"]);
+        name_column.is_some_and(|column| ORDINARY_WORDS.contains(&&*keys[column])) && has(&["password"]);
     has(NAME_COLUMNS) && has(CREDENTIAL_COLUMNS) && !is_example_login
 }
 
@@ -198,6 +206,13 @@ mod tests {
             let plan = joined(row).unwrap();
             assert_eq!((plan.users.len(), findings(&plan).contains("resembles")), (count, count == 2), "{row}");
         }
+    }
+
+    #[test]
+    fn the_role_user_does_not_make_a_row_a_header() {
+        assert!(!findings(&import("username,password,role\na,secret,user").unwrap()).contains("resembles"));
+        assert_eq!(names(&import("username,password,role\na,password,user").unwrap()), ["a"]);
+        assert!(import("username,password,role\na,b,user\nrole,username,password").is_err());
     }
 
     #[test]
