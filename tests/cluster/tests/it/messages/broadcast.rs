@@ -46,7 +46,8 @@ fn assert_hears_each_once(subscriber: &mut Subscriber) {
 #[test]
 fn every_subscriber_of_one_topic_gets_each_message_once() {
     let count = std::env::var(SUBSCRIBERS_VARIABLE).map_or(SUBSCRIBERS, |text| text.parse().expect("a number"));
-    let cluster = Cluster::start(Options { messages_per_second: 0, ..Options::beside_others() });
+    let cluster =
+        Cluster::start(Options { messages_per_second: 0, ..Options::alone("saturates the CPU with connects") });
     let cluster = &cluster;
     let began = Instant::now();
     let mut subscribers: Vec<Vec<Subscriber>> = std::thread::scope(|scope| {
