@@ -6,12 +6,17 @@ use crate::{Files, Location, Plan, Report, TextFile, hashes};
 use rollcall_cluster::{Role, User};
 use rollcall_passwords::ForeignHash;
 use rollcall_text_files::{Table, column_key, spreadsheet_artifact};
-use std::{collections::HashMap, path::Path};
+use std::{
+    collections::{HashMap, HashSet},
+    path::Path,
+};
 
 pub(crate) const NAME_COLUMNS: &[&str] = &["username", "user", "userid", "login", "name"];
 /// The names of the name column that are also plausible values.
 const ORDINARY_WORDS: &[&str] = &["user", "name", "login"];
 const CREDENTIAL_COLUMNS: &[&str] = &["password", "passwordhash", "hash"];
+/// What other systems call the password column, besides names that contain "passw".
+const PASSWORD_WORDS: &[&str] = &["pass", "pwd", "secret", "token"];
 /// The server hashes a clear password with Argon2id, which is too slow for more than this many.
 const CLEAR_PASSWORDS_MAX: usize = 1000;
 
@@ -56,6 +61,9 @@ fn report_suspicious_values(users: &[NewUser], report: &mut Report) {
     for user in users {
         if let Some(problem) = spreadsheet_artifact(&user.name) {
             report.differs(&user.at, format!("the user name {:?} {problem}", user.name));
+        } else if user.name.starts_with('#') {
+            report
+                .differs(&user.at, format!("the user name {:?} looks like a comment, but is read as data", user.name));
         } else if user.clear_password().and_then(spreadsheet_artifact).is_some() {
             report.differs(&user.at, "a spreadsheet may have changed the password; format the column as text");
         }
@@ -110,7 +118,7 @@ pub(crate) fn rows(
     report: &mut Report,
 ) -> Result<Vec<(Location, Vec<String>)>, String> {
     let keys = |cells: &[String]| Vec::from_iter(cells.iter().map(|cell| column_key(cell)));
-    let (header, mut rows) = (keys(&table.header), Vec::new());
+    let (header, mut rows, mut reported) = (keys(&table.header), Vec::new(), HashSet::new());
     for row in table.rows() {
         let (line, cells) = row.map_err(|why| format!("{}: {why}", file.whole()))?;
         let mut names = keys(&cells);
@@ -119,29 +127,41 @@ pub(crate) fn rows(
         }
         // In another column, such a word is a value, like the role `user`.
         for (name, title) in names.iter_mut().zip(&header) {
-            let is_login_column =
-                NAME_COLUMNS.contains(&title.as_str()) || CREDENTIAL_COLUMNS.contains(&title.as_str());
-            if !is_login_column && ORDINARY_WORDS.contains(&name.as_str()) {
+            if !is_login_column(title) && ORDINARY_WORDS.contains(&name.as_str()) {
                 name.clear();
             }
         }
-        if is_header(&names, table.key_column) {
+        if is_header(&names, &header, table.key_column) {
             return Err(format!("{}: line {line}: another header begins; keep the files separate", file.whole()));
         }
-        if names.iter().any(|name| name == "password" || NAME_COLUMNS.contains(&name.as_str())) {
-            report.differs(&file.at(line), "this row resembles the header of a joined file, but is read as data");
+        names.retain(|name| NAME_COLUMNS.contains(&name.as_str()) || is_word_for_password(name));
+        if !names.is_empty() && reported.insert(names) {
+            let reason = "this row resembles the header of a joined file, but is read as data, as are similar rows";
+            report.differs(&file.at(line), reason);
         }
         rows.push((file.at(line), cells));
     }
     Ok(rows)
 }
 
+fn is_login_column(key: &str) -> bool {
+    NAME_COLUMNS.contains(&key) || CREDENTIAL_COLUMNS.contains(&key)
+}
+
+fn is_word_for_password(key: &str) -> bool {
+    PASSWORD_WORDS.contains(&key) || (key.contains("passw") && key.chars().all(char::is_alphabetic))
+}
+
 /// The header of a joined file would become a login that anyone can guess, and can swap the names with the passwords.
-fn is_header(keys: &[String], name_column: Option<usize>) -> bool {
+fn is_header(keys: &[String], header: &[String], name_column: Option<usize>) -> bool {
+    let Some(name) = name_column.map(|column| &keys[column]) else { return false };
     let has = |names: &[&str]| keys.iter().any(|key| names.contains(&key.as_str()));
-    let is_example_login =
-        name_column.is_some_and(|column| ORDINARY_WORDS.contains(&&*keys[column])) && has(&["password"]);
-    has(NAME_COLUMNS) && has(CREDENTIAL_COLUMNS) && !is_example_login
+    let is_example_login = ORDINARY_WORDS.contains(&name.as_str()) && has(&["password"]);
+    // Other columns can hold any word, such as the login method `username`, so they alone prove nothing.
+    let name_is_title = is_login_column(name) || header.contains(name);
+    let password_is_title = (keys.iter().zip(header))
+        .any(|(key, title)| CREDENTIAL_COLUMNS.contains(&title.as_str()) && NAME_COLUMNS.contains(&key.as_str()));
+    (name_is_title || password_is_title) && has(NAME_COLUMNS) && has(CREDENTIAL_COLUMNS) && !is_example_login
 }
 
 /// Plans the import of a CSV file with the columns `username`, and `password` or `password_hash`.
@@ -201,7 +221,7 @@ mod tests {
             assert!(joined(row).is_err_and(|error| error.contains("line 2: another header")), "{row}");
         }
         for (row, count) in
-            [("Username,Password", 1), ("user,password", 2), ("username,pass", 2), ("email,password", 2)]
+            [("Username,Password", 1), ("user,password", 2), ("email,pass", 2), ("Benutzername,Passwort", 2)]
         {
             let plan = joined(row).unwrap();
             assert_eq!((plan.users.len(), findings(&plan).contains("resembles")), (count, count == 2), "{row}");
@@ -209,10 +229,22 @@ mod tests {
     }
 
     #[test]
-    fn the_role_user_does_not_make_a_row_a_header() {
-        assert!(!findings(&import("username,password,role\na,secret,user").unwrap()).contains("resembles"));
-        assert_eq!(names(&import("username,password,role\na,password,user").unwrap()), ["a"]);
-        assert!(import("username,password,role\na,b,user\nrole,username,password").is_err());
+    fn values_of_other_columns_do_not_make_a_row_a_header() {
+        let with_role = |row: &str| import(&format!("username,password,role,auth\n{row}"));
+        assert!(!findings(&with_role("a,password1,user,").unwrap()).contains("resembles"));
+        for row in ["a,password,user,", "a,password,username,", "a,b,username,password"] {
+            assert_eq!(names(&with_role(row).unwrap()), ["a"], "{row}");
+        }
+        for row in ["role,auth,username,password", "group,username,password,"] {
+            assert!(with_role(row).is_err_and(|error| error.contains("another header")), "{row}");
+        }
+    }
+
+    #[test]
+    fn comments_are_reported_and_a_common_password_only_once() {
+        let plan = import("username,password\na,password\nb,password\n# site B, 2026\nemail,pwd\n").unwrap();
+        let lines: Vec<_> = plan.report.findings().iter().filter_map(|finding| finding.at.line).collect();
+        assert_eq!(lines, [2, 4, 5]);
     }
 
     #[test]
