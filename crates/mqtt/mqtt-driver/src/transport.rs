@@ -96,6 +96,10 @@ pub trait Transport {
 
     fn has_write_backpressure(&self) -> bool;
 
+    /// Returns `Ready` if the socket has capacity for another message. Waiting messages need less memory in the session,
+    /// where their recipients share them.
+    fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<()>;
+
     /// Returns true if more than `max` bytes of packets other than PUBLISH are unsent.
     fn unsent_responses_exceed(&self, max: usize) -> bool;
 

@@ -4,14 +4,16 @@
 //! they are dropped, so the count stays correct however a message leaves a queue. The broker sets the limit and decides
 //! which messages to track.
 
+use crate::Delivery;
 use rollcall_types::Message;
 use std::sync::{
     Arc, Weak,
     atomic::{AtomicUsize, Ordering},
 };
 
-/// Bytes counted per delivery in addition to the message.
-const DELIVERY_BYTES: usize = 128;
+/// Bytes counted per delivery in addition to the message. A queue's buffer doubles when it grows, so half of it may be
+/// unused.
+const DELIVERY_BYTES: usize = 2 * size_of::<Delivery>();
 
 /// Counts the bytes of queued messages on this node.
 #[derive(Debug, Default)]
@@ -68,6 +70,14 @@ impl MessageCharge {
     #[must_use]
     pub fn downgrade(&self) -> WeakMessageCharge {
         WeakMessageCharge(Arc::downgrade(&self.0))
+    }
+}
+
+impl DeliveryCharge {
+    /// Adds the overhead of `count` other deliveries to the counter, without their messages.
+    #[must_use]
+    pub fn charge_others(&self, count: usize) -> ChargedBytes {
+        self.0.0.memory.charge_bytes(count * DELIVERY_BYTES)
     }
 }
 

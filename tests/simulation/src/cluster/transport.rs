@@ -227,6 +227,10 @@ impl Transport for SimulatedSocket {
         false
     }
 
+    fn poll_write_ready(&self, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+
     fn unsent_responses_exceed(&self, _: usize) -> bool {
         false
     }

@@ -22,7 +22,7 @@ pub(crate) mod unsent_retained;
 use crate::batch;
 use crate::client_session::{
     backpressure::{CongestedSession, Congestion, CongestionCheck},
-    bounds::{MemoryLevel, QueueBounds, STALL_TIMEOUT_MS},
+    bounds::{MemoryLevel, QueueBounds},
     held_back::{HeldBackQueue, SupersededTopics},
     inbox_link::InboxLink,
     revocations::Revocations,
@@ -30,7 +30,7 @@ use crate::client_session::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, LeaseGate, Loss, LossReason, is_event_topic};
-use rollcall_session::{Delivery, OfferResult, Outgoing, QueueLimits, QueueUsage, Session};
+use rollcall_session::{ChargedBytes, Delivery, OfferResult, Outgoing, QueueLimits, QueueUsage, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, QoS};
 use std::{
     fmt,
@@ -92,8 +92,10 @@ struct Inner {
     ended: bool,
     /// The number of messages that the full in-memory queue has dropped.
     dropped_count: u32,
-    /// When the client was last sent a message, or last had a short queue.
+    /// When the client was last sent a message, or last had an empty queue.
     progress_at: BootTime,
+    /// Counts the deliveries that were queued before the queue became long, until the queue is empty.
+    short_queue_charge: Option<ChargedBytes>,
     held_back: Option<Box<HeldBackQueue>>,
     /// The topics whose retained message is outdated by a queued live message. Set from a SUBSCRIBE until its retained
     /// messages are queued.
@@ -153,6 +155,8 @@ pub(crate) struct SessionClosed;
 pub(crate) struct OfferTerms {
     pub(crate) bounds: QueueBounds,
     pub(crate) memory: MemoryLevel,
+    /// A client whose last progress was before this time is stalled.
+    pub(crate) stalled_before: BootTime,
     /// Whether a full queue drops its oldest messages for the new one.
     pub(crate) drops_oldest: bool,
     pub(crate) congestion_check: CongestionCheck,
@@ -288,6 +292,9 @@ impl ClientSession {
             return Err(SessionClosed);
         }
 
+        let is_blocked = inner.charge_if_blocked(&delivery);
+        let is_shared = delivery.group.is_some();
+
         let (result, dropped_oldest, is_memory_full) = inner.offer_live(delivery, terms, now);
         if let Some(handover) = &mut inner.pending_handover
             && matches!(result, OfferResult::Queued | OfferResult::QueuedWithEvictions(_))
@@ -295,15 +302,18 @@ impl ClientSession {
             handover.queued_since_export += 1;
         }
 
-        let is_charged = inner.is_memory_charged();
-        if !is_charged {
+        if result != OfferResult::Full && inner.waiting_usage().messages <= 1 {
             inner.progress_at = now;
         }
-        self.memory_charged.store(is_charged, Ordering::Relaxed);
+        self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);
         self.has_new_messages.store(true, Ordering::Relaxed);
 
         let congested = inner.check_congestion(terms.bounds.nominal, terms.congestion_check, now);
-        let waker = inner.waker.take();
+
+        // Waking a connection that can send nothing new costs more than the delivery. A member of a shared subscription
+        // is woken anyway, because its poll updates its load.
+        let has_nothing_new = is_blocked || result == OfferResult::Full;
+        let waker = if has_nothing_new && !is_shared { None } else { inner.waker.take() };
         drop(inner);
 
         if let Some(waker) = waker {
@@ -393,6 +403,11 @@ impl ClientSession {
                 return Poll::Ready(outgoing);
             }
         }
+
+        if inner.short_queue_charge.is_some() && !inner.session.has_queued_messages() {
+            inner.short_queue_charge = None;
+        }
+
         match &mut inner.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
@@ -458,10 +473,25 @@ impl ClientSession {
 }
 
 impl Inner {
+    /// Returns true if a connected client's queue is long, and then counts its first deliveries toward the queue memory
+    /// too. They have woken the connection, which now waits for its socket or for an acknowledgement.
+    #[inline]
+    fn charge_if_blocked(&mut self, delivery: &Delivery) -> bool {
+        let Some(charge) = &delivery.memory_charge else { return false };
+
+        let short_length = MEMORY_CHARGE_THRESHOLD.messages;
+        if self.session.online_queue_usage(true).messages < short_length {
+            return false;
+        }
+
+        self.short_queue_charge.get_or_insert_with(|| charge.charge_others(short_length));
+        true
+    }
+
     /// Returns the result, the number of older messages that were dropped, and whether the node's memory was the limit.
     #[inline]
     fn offer_live(&mut self, delivery: Delivery, terms: OfferTerms, now: BootTime) -> (OfferResult, usize, bool) {
-        let is_memory_full = !terms.memory.is_low() && !self.may_grow(terms, now);
+        let is_memory_full = !terms.memory.is_low() && !self.may_grow(terms);
         let max = terms.bounds.max();
         let limits_at = |usage| if is_memory_full { max.capped_at(usage) } else { max };
 
@@ -483,9 +513,9 @@ impl Inner {
     }
 
     /// Returns true if the node has memory for a longer queue of this session.
-    fn may_grow(&self, terms: OfferTerms, now: BootTime) -> bool {
+    fn may_grow(&self, terms: OfferTerms) -> bool {
         let is_long = self.waiting_usage().messages >= terms.bounds.nominal.messages;
-        let is_stalled = self.connection_number.is_some() && now.since(self.progress_at) >= STALL_TIMEOUT_MS;
+        let is_stalled = self.connection_number.is_some() && self.progress_at < terms.stalled_before;
 
         !self.is_memory_charged() || terms.memory.allows_growth(is_long && terms.bounds.is_elastic, is_stalled)
     }

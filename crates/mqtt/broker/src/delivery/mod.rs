@@ -14,7 +14,7 @@ use crate::{
     client_session::{
         ClientSession, OfferTerms, SessionIdentity,
         backpressure::{Backpressure, is_from_source},
-        bounds::MemoryLevel,
+        bounds::{MemoryLevel, StallDetector},
         inbox_link::InboxLink,
     },
     conditions::ConditionEvaluator,
@@ -88,6 +88,7 @@ pub struct LocalDelivery {
     pub(crate) republished: Mutex<RecentDeliveries>,
     /// The memory of messages queued for offline or slow clients.
     pub memory: Arc<QueueMemory>,
+    stall_detector: StallDetector,
     pub large_messages: LargeMessages,
     /// The session numbers of subscribers that missed events and have not been notified yet.
     pub(crate) missed_events: Mutex<BTreeSet<u64>>,
@@ -113,6 +114,7 @@ impl LocalDelivery {
             recent_wills: Mutex::default(),
             republished: Mutex::default(),
             memory: resources.queue_memory.clone(),
+            stall_detector: StallDetector::default(),
             large_messages: LargeMessages::new(resources.queue_memory.clone()),
             missed_events: Mutex::default(),
         })
@@ -410,14 +412,17 @@ impl LocalDelivery {
         let trace_id = delivery.message.properties.trace_id();
 
         let mut memory = MemoryLevel::default();
+        let mut stalled_before = BootTime::default();
         if session.is_memory_charged() {
             memory = self.memory_level();
+            stalled_before = self.stall_detector.stalled_before(memory, now);
             delivery.memory_charge = Some(slow.charge_memory(&delivery.message, &self.memory));
             session.exclude_pause(&*self.lease);
         }
 
         let bounds = self.session_limits.memory_queue(&session.username);
-        let terms = OfferTerms { bounds, memory, drops_oldest, congestion_check: slow.check_for_qos(qos) };
+        let congestion_check = slow.check_for_qos(qos);
+        let terms = OfferTerms { bounds, memory, stalled_before, drops_oldest, congestion_check };
         let Ok(outcome) = session.deliver(delivery, terms, now) else {
             self.traces.record(trace_id, &session.client_id, TraceEvent::ClientOffline);
             self.record_missed_event(session, is_event);
@@ -429,7 +434,7 @@ impl LocalDelivery {
             slow.record_congestion(congested, now, &self.metrics);
         }
         if outcome.is_memory_full && outcome.result != OfferResult::NotStored {
-            self.metrics.record_limit_hit("queue_memory_bytes");
+            self.metrics.queue_memory_limited.increment(1);
         }
 
         let (event, evicted) = match outcome.result {

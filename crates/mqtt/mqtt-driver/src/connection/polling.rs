@@ -11,6 +11,7 @@ use rollcall_session::{CloseReason, Event, Packet};
 use rollcall_types::BootTime;
 use std::{
     future::poll_fn,
+    pin::pin,
     task::{Context, Poll},
 };
 
@@ -45,13 +46,13 @@ impl<T: Transport> Engine<T> {
     /// Handles all that is ready for a connection whose CONNECT was accepted, and then writes its packets together.
     pub(super) fn poll_batch(&mut self, delivery: &LocalDelivery, cx: &mut Context<'_>) -> Poll<Step> {
         self.transport.check_address();
-        let end = loop {
-            let end = delivery.in_batch(|batch| self.handle_ready(batch, cx));
+        let (end, was_large) = loop {
+            let (end, was_large) = delivery.in_batch(|batch| (self.handle_ready(batch, cx), batch.is_full()));
             self.transport.flush();
             match end {
                 BatchEnd::Next(step) => return Poll::Ready(step),
                 BatchEnd::ReceivedEnough if self.has_last_packets() => {}
-                BatchEnd::ReceivedEnough | BatchEnd::SentEnough | BatchEnd::Idle => break end,
+                BatchEnd::ReceivedEnough | BatchEnd::SentEnough | BatchEnd::Idle => break (end, was_large),
             }
         };
         let is_idle = matches!(end, BatchEnd::Idle);
@@ -69,7 +70,12 @@ impl<T: Transport> Engine<T> {
                 connection.on_output_flushed();
             }
         }
-        if !is_idle {
+
+        if was_large {
+            // tokio runs a task that wakes itself dozens of times before it checks the thread's other sockets. The first
+            // poll of `yield_now` wakes this task only after that check.
+            let _pending = pin!(tokio::task::yield_now()).poll(cx);
+        } else if !is_idle {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -140,7 +146,7 @@ impl<T: Transport> Engine<T> {
         loop {
             // If the connection is closing, leave outgoing packets in the session.
             let is_open = !self.transport.is_closed() && !connection.is_closing();
-            let has_room = is_open && !budget.is_spent() && !self.transport.has_write_backpressure();
+            let has_room = is_open && !budget.is_spent() && self.transport.poll_write_ready(cx).is_ready();
             let Poll::Ready(outgoing) = &connection.poll_outgoing(cx, has_room) else { return None };
             budget.count_sent(outgoing);
             if let Some(event) = self.send(outgoing) {

@@ -171,6 +171,12 @@ impl Transport for ClientStream {
     }
 
     #[inline]
+    fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+        // The read path waits for the end of ntex's backpressure.
+        if self.has_write_backpressure() { Poll::Pending } else { self.outbound.gate.poll_writable(cx) }
+    }
+
+    #[inline]
     fn unsent_responses_exceed(&self, max: usize) -> bool {
         self.outbound.unsent_responses_exceed(max)
     }

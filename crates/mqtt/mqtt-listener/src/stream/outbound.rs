@@ -28,7 +28,7 @@ pub(crate) struct Outbound {
     /// The size of the last PUBLISH written; reset when write backpressure ends.
     last_publish_bytes: Cell<usize>,
     batch: WriteBatch,
-    /// Set during write backpressure.
+    /// Set while bytes wait for the client.
     buffer_charge: Option<ChargedBytes>,
 }
 
@@ -81,14 +81,20 @@ impl Outbound {
     #[inline]
     pub(crate) fn update_memory_charge(&mut self, local: &LocalDelivery) {
         drop(self.buffer_charge.take());
-        if self.io.is_wr_backpressure() {
+        if self.io.is_wr_backpressure() || self.gate.is_socket_full() {
             self.buffer_charge = Some(self.charge_unsent(local));
         }
     }
 
     #[cold]
     fn charge_unsent(&mut self, local: &LocalDelivery) -> ChargedBytes {
+        // A single page has been shrunk to its contents. Several pages may each be nearly empty.
+        let page_count = self.io.with_write_dst_buf(|pages| pages.num_pages());
         let mut bytes = self.buffered_bytes();
+        if page_count > 1 {
+            bytes = bytes.max(page_count * self.io.cfg().write_page_size().capacity());
+        }
+
         if let Some((delivery, response_bytes)) = self.batch.partial_mut() {
             local.large_messages.share(delivery);
             bytes += response_bytes;

@@ -10,7 +10,7 @@ use std::{
     pin::{Pin, pin},
     rc::{Rc, Weak},
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
     time::{Duration, Instant},
 };
 use tokio::{
@@ -55,6 +55,10 @@ pub(crate) struct Gate {
     connection: OnceCell<Arc<Connection>>,
     /// Set while a write waits for the end of a pause.
     pause: RefCell<Option<Resumed>>,
+    /// Set while the kernel's send buffer is full and bytes wait for it. Only for TCP.
+    is_socket_full: Cell<bool>,
+    /// Wakes the connection's task when those bytes are written.
+    writer: Cell<Option<Waker>>,
     /// The connection is closing; incoming bytes are read and discarded.
     closing: Cell<bool>,
     /// Whether the socket keeps reading for a while after its write side is shut down.
@@ -215,6 +219,36 @@ impl Gate {
                 Ok(false)
             }
         }
+    }
+
+    #[inline]
+    pub(crate) fn is_socket_full(&self) -> bool {
+        self.is_socket_full.get()
+    }
+
+    pub(super) fn record_socket_full(&self) {
+        self.is_socket_full.set(true);
+    }
+
+    /// Records that the kernel has accepted all buffered bytes.
+    #[inline]
+    pub(super) fn record_all_written(&self) {
+        if self.is_socket_full.replace(false)
+            && let Some(writer) = self.writer.take()
+        {
+            writer.wake();
+        }
+    }
+
+    /// Returns `Pending` while bytes wait for the kernel's send buffer.
+    #[inline]
+    pub(crate) fn poll_writable(&self, cx: &Context<'_>) -> Poll<()> {
+        if !self.is_socket_full() {
+            return Poll::Ready(());
+        }
+
+        self.writer.set(Some(cx.waker().clone()));
+        Poll::Pending
     }
 
     /// Returns `Pending` while a write waits for the end of a pause.

@@ -8,7 +8,7 @@
 
 use crate::transport::gate::{Gate, LINGER_TIMEOUT, SCRATCH, SocketClosed};
 use ntex::io::{Handle, IoContext, IoStream, IoTaskStatus, Readiness};
-use ntex::util::BytePages;
+use ntex::util::{BytePages, Bytes};
 use rustix::net::{Shutdown, shutdown};
 use std::{
     cell::Cell,
@@ -209,21 +209,47 @@ impl Socket {
             if page.is_empty() {
                 continue;
             }
+
             let sent = match self.gate.may_write() {
                 Ok(true) => self.tcp.try_write(page.as_ref()),
-                Ok(false) => Err(io::ErrorKind::WouldBlock.into()),
+                Ok(false) => {
+                    pages.prepend(page);
+                    return Ok(written);
+                }
                 Err(error) => Err(error),
             };
             page.advance_to(*sent.as_ref().unwrap_or(&0));
             pages.prepend(page);
+
             match sent {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(_) => written = true,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.wait_for_client(pages);
+                    return Ok(written);
+                }
                 Err(error) => return Err(error),
             }
         }
+
+        self.gate.record_all_written();
         Ok(written)
+    }
+
+    /// Stops new messages until the client has read enough. That may never happen, so the unsent bytes move out of their
+    /// page, which is mostly empty.
+    #[cold]
+    fn wait_for_client(&self, pages: &mut BytePages) {
+        if self.gate.is_socket_full() {
+            return;
+        }
+        self.gate.record_socket_full();
+
+        if pages.num_pages() == 1
+            && let Some(page) = pages.take()
+        {
+            pages.prepend(Bytes::copy_from_slice(page.as_ref()));
+        }
     }
 
     fn shutdown_write(&self) {

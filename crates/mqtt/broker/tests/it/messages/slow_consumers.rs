@@ -5,10 +5,14 @@ use rollcall_broker::{
     BrokerConfig, ConnectionCommand, HeldClaim, PublishOutcomeFuture, PublishProgress, SourceIdentity,
 };
 use rollcall_contracts::{Account, DeliveryTarget, OnlineStatus, Role};
-use rollcall_session::{Outgoing, PublishOutcome};
+use rollcall_session::{Delivery, Outgoing, PublishOutcome};
 use rollcall_types::{DisconnectReason, LogIndex, PartitionId, QoS, QueuePolicy};
 use std::{
-    task::Poll,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
     time::{Duration, Instant},
 };
 
@@ -373,4 +377,68 @@ async fn stalled_subscribers_leave_memory_for_the_burst_of_another() {
 
     publish_burst(&world, &publisher, "burst", QoS::AtMostOnce, 5000);
     assert!(world.broker.delivery.memory.used() <= BUDGET);
+}
+
+#[tokio::test]
+async fn a_burst_that_outruns_the_stall_timeout_leaves_memory_for_another_subscriber() {
+    const BUDGET: usize = 4_000_000;
+    let world = World::new(BrokerConfig { queue_memory_bytes: BUDGET, ..elastic() });
+    let publisher = world.connect("publisher").await;
+    let mut stalled = Vec::new();
+    for number in 0..100 {
+        let client = world.connect(&format!("stalled-{number}")).await;
+        world.subscribe_at(&client, "flood", QoS::AtMostOnce);
+        stalled.push(client);
+    }
+
+    for _ in 0..50 {
+        publish_burst(&world, &publisher, "flood", QoS::AtMostOnce, 10);
+        world.lease.pass(1);
+    }
+
+    // Each queue's buffer may have twice the capacity that it uses.
+    let queued: usize = stalled.iter().map(queue_length).sum();
+    let used = world.broker.delivery.memory.used();
+    assert!(2 * queued * size_of::<Delivery>() <= used, "{queued} deliveries in {used} bytes");
+    assert!((BUDGET * 7 / 10..BUDGET * 8 / 10).contains(&used), "{used}");
+
+    let healthy = world.connect("healthy").await;
+    world.subscribe_at(&healthy, "burst", QoS::AtMostOnce);
+    publish_burst(&world, &publisher, "burst", QoS::AtMostOnce, 1500);
+    assert_eq!(queue_length(&healthy), 1500);
+
+    for client in stalled.iter().chain([&healthy]) {
+        deliveries(client.connection());
+    }
+    assert_eq!(world.broker.delivery.memory.used(), 0);
+}
+
+#[derive(Default)]
+struct WakeCount(AtomicUsize);
+
+impl Wake for WakeCount {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test]
+async fn messages_for_a_long_or_full_queue_do_not_wake_its_connection() {
+    for (config, expected) in
+        [(elastic(), 64), (BrokerConfig { client_queue_messages: 8, ..BrokerConfig::default() }, 8)]
+    {
+        let world = World::new(config);
+        let publisher = world.connect("publisher").await;
+        let consumer = world.connect("consumer").await;
+        world.subscribe_at(&consumer, "t", QoS::AtMostOnce);
+
+        let wakes = Arc::new(WakeCount::default());
+        let waker = Waker::from(wakes.clone());
+        for _ in 0..200 {
+            assert!(consumer.connection().poll_outgoing(&mut Context::from_waker(&waker), false).is_pending());
+            publish_burst(&world, &publisher, "t", QoS::AtMostOnce, 1);
+        }
+
+        assert_eq!(wakes.0.load(Ordering::Relaxed), expected);
+    }
 }
