@@ -20,7 +20,11 @@ pub(crate) fn verify() -> Vec<Step> {
         },
         Step {
             program: Some(Program::Script("tests/lint/run")),
-            ..step("scripts", &[], "fix the errors from ruff, shellcheck, eslint or tsc")
+            ..step(
+                "scripts",
+                &[],
+                "fix the errors from ruff, shellcheck, eslint or tsc; for dprint, run cargo xtask fix --only console",
+            )
         },
         Step {
             program: Some(Program::Script("crates/tools/xtask/site/build")),
@@ -111,6 +115,10 @@ pub(crate) fn fix() -> Vec<Step> {
             "fix the compiler errors",
         ),
         step("format", &["fmt", "--all"], "fix the errors from rustfmt"),
+        Step {
+            program: Some(Program::Script("tests/lint/run")),
+            ..step("console", &["format"], "fix the errors from dprint")
+        },
         Step {
             environment: vec![("UPDATE_TRANSCRIPTS", "1".to_owned())],
             test_filters: vec!["transcripts".to_owned()],
