@@ -10,8 +10,12 @@ export function Menu({ sections, current, open }) {
   return html`
     <nav id="side" class="side ${open ? "open" : ""}" aria-label="Sections">
       <ul class="sections">
-        ${sections.map((section) => html`
-          <li><a href=${href(section.views[0].path)} aria-current=${section === current ? "true" : undefined}>${section.title}</a></li>`)}
+        ${
+          sections.map((section) => html`
+          <li><a href=${href(section.views[0].path)} aria-current=${
+            section === current ? "true" : undefined
+          }>${section.title}</a></li>`)
+        }
       </ul>
       <ul class="help" aria-label="Help">
         <li><a href="console/manual" target="_blank">Manual</a></li>
@@ -25,6 +29,10 @@ export function Tabs({ section, current }) {
   const listed = section.views.filter(({ unlisted }) => !unlisted);
   return listed.length > 1 && html`
     <nav class="tabs" aria-label=${section.title}>
-      ${listed.map(({ path, label }) => html`<a href=${href(path)} aria-current=${path === current ? "page" : undefined}>${label}</a>`)}
+      ${
+        listed.map(({ path, label }) =>
+          html`<a href=${href(path)} aria-current=${path === current ? "page" : undefined}>${label}</a>`
+        )
+      }
     </nav>`;
 }

@@ -39,7 +39,8 @@ export function Shell({ credential }) {
     <header class="top">
       <a class="brand" href="#/overview"><img src="console/icon.svg" alt="" width="24" height="24" />Rollcall</a>
       <${ClientSearch} />
-      <button class="menu" aria-expanded=${menuOpen} aria-controls="side" onClick=${() => setMenuOpen(!menuOpen)}>Menu</button>
+      <button class="menu" aria-expanded=${menuOpen} aria-controls="side" onClick=${() =>
+        setMenuOpen(!menuOpen)}>Menu</button>
       <${Account} credential=${credential} open=${menuOpen} />
     </header>
     <${Menu} sections=${sections} current=${section} open=${menuOpen} />
@@ -65,8 +66,13 @@ function CurrentView({ current, section }) {
 function Account({ credential, open }) {
   return html`
     <div class="account ${open ? "open" : ""}">
-      <span class="soft who">${credential.name ?? credential.person ?? "API token"}${credential.role && ` (${credential.role})`}</span>
-      ${credential.name && credential.role && html`<button class="quiet" onClick=${() => changeOwnPassword(credential)}>Password</button>`}
+      <span class="soft who">${credential.name ?? credential.person ?? "API token"}${
+        credential.role && ` (${credential.role})`
+      }</span>
+      ${
+        credential.name && credential.role
+        && html`<button class="quiet" onClick=${() => changeOwnPassword(credential)}>Password</button>`
+      }
       <button class="quiet" onClick=${nextTheme}>Theme: ${useStore(theme)}</button>
       <button class="quiet" onClick=${endSession}>Sign out</button>
     </div>`;

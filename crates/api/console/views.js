@@ -52,64 +52,105 @@ import { Overview } from "./views/overview.js";
 
 /** @type {Section[]} */
 export const SECTIONS = [
-  { title: "Overview", views: [
-    { path: "overview", label: "Overview", page: Overview },
-  ] },
-  { title: "Alarms", views: [
-    { path: "alarms", label: "Alarms", page: Alarms },
-  ] },
-  { title: "Fleets", views: [
-    { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
-    { path: "alerts", label: "Alerts", page: Alerts },
-  ] },
-  { title: "Clients", views: [
-    { path: "clients", label: "Clients", page: Clients, detail: Client },
-    { path: "sessions", label: "Sessions", page: Sessions },
-    { path: "denials", label: "Rejections", page: Denials },
-  ] },
-  { title: "Topics", views: [
-    { path: "topics", label: "Topics", page: Topics },
-    { path: "subscriptions", label: "Subscriptions", page: Subscriptions },
-    { path: "shared-groups", label: "Shared groups", page: SharedGroups },
-    { path: "slow-subscribers", label: "Slow subscribers", page: SlowSubscribers },
-    { path: "topic-metrics", label: "Topic metrics", page: TopicMetrics },
-  ] },
-  { title: "Messages", views: [
-    { path: "retained", label: "Retained", page: Retained },
-    { path: "history", label: "History", page: History, detail: MessageTrace },
-  ] },
-  { title: "Integration", views: [
-    { path: "rules", label: "Rules", page: (route) => ("new" in route.params ? RuleEditor : Rules)(route), detail: RuleEditor },
-    { path: "sinks", label: "Sinks", page: Sinks, detail: Sink },
-    { path: "sources", label: "Sources", page: Sources, detail: Source },
-    { path: "resources", label: "Other resources", page: Resources },
-  ] },
-  { title: "Tools", views: [
-    { path: "test-client", label: "Test client", page: TestClient },
-    { path: "trace", label: "Packet trace", page: PacketTracePage },
-  ] },
-  { title: "Authentication", views: [
-    { path: "users", label: "Users", page: Users },
-    { path: "identities", label: "Device identities", page: Identities },
-    { path: "certificates", label: "Certificates", page: Certificates },
-    { path: "tokens", label: "API tokens", page: Tokens },
-    { path: "authenticators", label: "Authenticators", page: Authenticators },
-  ] },
-  { title: "Authorization", views: [
-    { path: "policies", label: "Policies", page: Policies },
-    { path: "block-rules", label: "Block rules", page: BlockRules },
-  ] },
-  { title: "Cluster", views: [
-    { path: "cluster", label: "Nodes", page: Nodes },
-    { path: "listeners", label: "Listeners", page: Listeners },
-    { path: "quota", label: "Quota", page: Quota },
-    { path: "raft", label: "Raft", page: Raft },
-  ] },
-  { title: "Administration", views: [
-    { path: "settings", label: "Settings", page: Settings },
-    { path: "backup", label: "Backup", page: Backup },
-    { path: "audit", label: "Audit log", page: Audit },
-  ] },
+  {
+    title: "Overview",
+    views: [
+      { path: "overview", label: "Overview", page: Overview },
+    ],
+  },
+  {
+    title: "Alarms",
+    views: [
+      { path: "alarms", label: "Alarms", page: Alarms },
+    ],
+  },
+  {
+    title: "Fleets",
+    views: [
+      { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
+      { path: "alerts", label: "Alerts", page: Alerts },
+    ],
+  },
+  {
+    title: "Clients",
+    views: [
+      { path: "clients", label: "Clients", page: Clients, detail: Client },
+      { path: "sessions", label: "Sessions", page: Sessions },
+      { path: "denials", label: "Rejections", page: Denials },
+    ],
+  },
+  {
+    title: "Topics",
+    views: [
+      { path: "topics", label: "Topics", page: Topics },
+      { path: "subscriptions", label: "Subscriptions", page: Subscriptions },
+      { path: "shared-groups", label: "Shared groups", page: SharedGroups },
+      { path: "slow-subscribers", label: "Slow subscribers", page: SlowSubscribers },
+      { path: "topic-metrics", label: "Topic metrics", page: TopicMetrics },
+    ],
+  },
+  {
+    title: "Messages",
+    views: [
+      { path: "retained", label: "Retained", page: Retained },
+      { path: "history", label: "History", page: History, detail: MessageTrace },
+    ],
+  },
+  {
+    title: "Integration",
+    views: [
+      {
+        path: "rules",
+        label: "Rules",
+        page: (route) => ("new" in route.params ? RuleEditor : Rules)(route),
+        detail: RuleEditor,
+      },
+      { path: "sinks", label: "Sinks", page: Sinks, detail: Sink },
+      { path: "sources", label: "Sources", page: Sources, detail: Source },
+      { path: "resources", label: "Other resources", page: Resources },
+    ],
+  },
+  {
+    title: "Tools",
+    views: [
+      { path: "test-client", label: "Test client", page: TestClient },
+      { path: "trace", label: "Packet trace", page: PacketTracePage },
+    ],
+  },
+  {
+    title: "Authentication",
+    views: [
+      { path: "users", label: "Users", page: Users },
+      { path: "identities", label: "Device identities", page: Identities },
+      { path: "certificates", label: "Certificates", page: Certificates },
+      { path: "tokens", label: "API tokens", page: Tokens },
+      { path: "authenticators", label: "Authenticators", page: Authenticators },
+    ],
+  },
+  {
+    title: "Authorization",
+    views: [
+      { path: "policies", label: "Policies", page: Policies },
+      { path: "block-rules", label: "Block rules", page: BlockRules },
+    ],
+  },
+  {
+    title: "Cluster",
+    views: [
+      { path: "cluster", label: "Nodes", page: Nodes },
+      { path: "listeners", label: "Listeners", page: Listeners },
+      { path: "quota", label: "Quota", page: Quota },
+      { path: "raft", label: "Raft", page: Raft },
+    ],
+  },
+  {
+    title: "Administration",
+    views: [
+      { path: "settings", label: "Settings", page: Settings },
+      { path: "backup", label: "Backup", page: Backup },
+      { path: "audit", label: "Audit log", page: Audit },
+    ],
+  },
 ];
 
 /**
@@ -117,11 +158,17 @@ export const SECTIONS = [
  * @type {Section[]}
  */
 export const FLEET_SECTIONS = [
-  { title: "Fleets", views: [
-    { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
-    { path: "clients", label: "Devices", page: Fleets, detail: Device, unlisted: true },
-  ] },
-  { title: "Alerts", views: [
-    { path: "alerts", label: "Alerts", page: Alerts },
-  ] },
+  {
+    title: "Fleets",
+    views: [
+      { path: "fleets", label: "Fleets", page: Fleets, detail: Fleet },
+      { path: "clients", label: "Devices", page: Fleets, detail: Device, unlisted: true },
+    ],
+  },
+  {
+    title: "Alerts",
+    views: [
+      { path: "alerts", label: "Alerts", page: Alerts },
+    ],
+  },
 ];

@@ -60,10 +60,18 @@ function fromGateway(response) {
   if (response.headers.get("Content-Type")?.includes("problem+json")) return null;
 
   if (response.status === 431) {
-    return new ApiError(431, "headers_too_large", "The token or the cookies are too large for the node or its gateway. A token may have 64 KiB.");
+    return new ApiError(
+      431,
+      "headers_too_large",
+      "The token or the cookies are too large for the node or its gateway. A token may have 64 KiB.",
+    );
   }
   if (response.type === "opaqueredirect" || response.status === 401 || response.status === 403) {
-    return new ApiError(response.status, "gateway", "A gateway in front of the node rejected the request. Reload the page to sign in there again.");
+    return new ApiError(
+      response.status,
+      "gateway",
+      "A gateway in front of the node rejected the request. Reload the page to sign in there again.",
+    );
   }
   return null;
 }
@@ -73,17 +81,28 @@ function fromGateway(response) {
  * @param {string} path below `/api/v1/`
  * @param {Call} [call]
  */
-export async function open(path, { method = "GET", body, signal, headers = {}, credential = session.value.credential } = {}) {
+export async function open(
+  path,
+  { method = "GET", body, signal, headers = {}, credential = session.value.credential } = {},
+) {
   // Browsers resolve these segments even when they are escaped, so the call would reach another object.
   if (path.split("?")[0].split("/").some((part) => part === "." || part === "..")) {
-    throw new ApiError(0, "dot_segment", "A browser cannot request a name that is only one or two dots. Use the command line.");
+    throw new ApiError(
+      0,
+      "dot_segment",
+      "A browser cannot request a name that is only one or two dots. Use the command line.",
+    );
   }
   const response = await fetch(`api/v1/${path}`, {
     method,
     signal,
     body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
     // With X-Requested-With, the node's 401 does not make the browser open its own password prompt.
-    headers: { "X-Requested-With": "XMLHttpRequest", ...(credential?.header && { Authorization: credential.header }), ...headers },
+    headers: {
+      "X-Requested-With": "XMLHttpRequest",
+      ...(credential?.header && { Authorization: credential.header }),
+      ...headers,
+    },
     // A gateway in front of the node may admit the browser by a cookie.
     credentials: "same-origin",
     // The API never redirects, and a gateway's sign-in page must not pass for its response.
@@ -92,10 +111,16 @@ export async function open(path, { method = "GET", body, signal, headers = {}, c
   }).catch((error) => {
     if (error.name === "AbortError") throw error;
     const outcome = method === "GET" ? "" : " The change may still have been made.";
-    throw new ApiError(0, "unreachable", `The node ${error.name === "TimeoutError" ? "did not respond in time" : "cannot be reached"}.${outcome}`);
+    throw new ApiError(
+      0,
+      "unreachable",
+      `The node ${error.name === "TimeoutError" ? "did not respond in time" : "cannot be reached"}.${outcome}`,
+    );
   });
   const isDryRun = path.startsWith("dry-run/") || (method === "POST" && path === "rules/test") || Object(body).dry_run;
-  if (response.ok && method !== "GET" && !isDryRun) lastFindings.set(JSON.parse(response.headers.get("Rollcall-Findings") ?? "[]"));
+  if (response.ok && method !== "GET" && !isDryRun) {
+    lastFindings.set(JSON.parse(response.headers.get("Rollcall-Findings") ?? "[]"));
+  }
   if (response.ok) return response;
   const gatewayError = fromGateway(response);
   if (response.status === 401 && credential && credential === session.value.credential) {
@@ -104,7 +129,11 @@ export async function open(path, { method = "GET", body, signal, headers = {}, c
   if (gatewayError) throw gatewayError;
   /** @type {Partial<Api.Problem>} */
   const problem = await response.json().catch(() => ({}));
-  throw new ApiError(response.status, problem.code ?? "", problem.detail ?? `The node responded with status ${response.status}.`);
+  throw new ApiError(
+    response.status,
+    problem.code ?? "",
+    problem.detail ?? `The node responded with status ${response.status}.`,
+  );
 }
 
 /**
@@ -145,7 +174,9 @@ export async function readForUpdate(path, signal) {
 
 /** @param {unknown} error */
 export function describe(error) {
-  if (error instanceof ApiError && error.code === "not_found") return "This node does not support this call. It may run an older release.";
+  if (error instanceof ApiError && error.code === "not_found") {
+    return "This node does not support this call. It may run an older release.";
+  }
   if (error instanceof ApiError && error.code === "precondition_failed") {
     return "The name is already in use, or the object was changed after you opened it. Nothing was saved.";
   }

@@ -32,7 +32,11 @@ export function usePages(key, fetchSlice, intervalMs) {
   if (trail.key !== key) setTrail({ key, cursors: [] });
   const cursors = trail.key === key ? trail.cursors : [];
   const cursor = cursors.at(-1) ?? null;
-  const loaded = useLoad(key === null ? null : JSON.stringify([key, cursor]), (signal) => fill(fetchSlice, cursor, size, signal), intervalMs);
+  const loaded = useLoad(
+    key === null ? null : JSON.stringify([key, cursor]),
+    (signal) => fill(fetchSlice, cursor, size, signal),
+    intervalMs,
+  );
   const next = loaded.data?.next ?? null;
   return {
     ...loaded,
@@ -76,8 +80,17 @@ async function fill(fetchSlice, cursor, size, signal) {
 export function useList(path, { field, cursor: parameter = "after", params = {}, intervalMs }) {
   return usePages(path + query(params), async (cursor, limit, signal) => {
     const search = query({ ...params, limit, [parameter]: cursor ?? params[parameter] });
-    const page = /** @type {Values & Pick<Api.Topics | Api.SharedGroups, "unanswered">} */ (await request(`${path}${search}`, { signal }));
+    const page =
+      /** @type {Values & Pick<Api.Topics | Api.SharedGroups, "unanswered">} */ (await request(`${path}${search}`, {
+        signal,
+      }));
     const { unanswered, incomplete } = page;
-    return { items: page[field], next: page.next ?? page.cursor ?? null, unanswered, incomplete, total: page.total ?? undefined };
+    return {
+      items: page[field],
+      next: page.next ?? page.cursor ?? null,
+      unanswered,
+      incomplete,
+      total: page.total ?? undefined,
+    };
   }, intervalMs);
 }

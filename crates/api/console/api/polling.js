@@ -43,7 +43,10 @@ export function useLoad(key, load, intervalMs = NORMAL_MS) {
         if (!signal.aborted) setState((last) => ({ key, data: last.key === key ? last.data : undefined, error }));
       }
       if (signal.aborted || intervalMs === ONCE) return;
-      timer = setTimeout(runIfVisible, Math.max(intervalMs, Math.min((performance.now() - started) * IDLE_FACTOR, PAUSE_MAX_MS)));
+      timer = setTimeout(
+        runIfVisible,
+        Math.max(intervalMs, Math.min((performance.now() - started) * IDLE_FACTOR, PAUSE_MAX_MS)),
+      );
     };
     run();
     return () => {

@@ -14,7 +14,12 @@ export const SEARCH_MS = 10_000;
  * @returns {Sorting}
  */
 export function sortingOf(params, initial, keys) {
-  return { keys, sort: params.sort || initial, order: params.order || "asc", set: (sort, order) => setParams({ ...params, sort, order }) };
+  return {
+    keys,
+    sort: params.sort || initial,
+    order: params.order || "asc",
+    set: (sort, order) => setParams({ ...params, sort, order }),
+  };
 }
 
 /**

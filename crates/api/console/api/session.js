@@ -19,7 +19,10 @@ function stored() {
 export const session = new Store({ credential: stored(), reason: "" });
 
 /** @type {(name: string, password: string) => SignedIn} */
-export const passwordCredential = (name, password) => ({ header: `Basic ${toBase64(utf8(`${name}:${password}`))}`, name });
+export const passwordCredential = (name, password) => ({
+  header: `Basic ${toBase64(utf8(`${name}:${password}`))}`,
+  name,
+});
 
 /** @type {(token: string) => SignedIn} */
 export const tokenCredential = (token) => ({ header: `Bearer ${token}`, name: null });

@@ -10,7 +10,10 @@ const redirectUri = () => location.origin + location.pathname;
 
 /** @param {string} provider */
 export async function goToProvider(provider) {
-  const { url, state, verifier } = await request("sign-in/code-flow", { method: "POST", body: { provider, redirect_uri: redirectUri() } });
+  const { url, state, verifier } = await request("sign-in/code-flow", {
+    method: "POST",
+    body: { provider, redirect_uri: redirectUri() },
+  });
   sessionStorage.setItem(KEY, JSON.stringify({ provider, state, verifier, view: location.hash }));
   location.assign(url);
 }
@@ -26,10 +29,20 @@ export async function handleCallback() {
   dispatchEvent(new Event("hashchange"));
   if (session.value.credential) return;
   try {
-    if (started.state !== params.get("state")) throw new Error("This sign-in was not started in this tab. Sign in again.");
+    if (started.state !== params.get("state")) {
+      throw new Error("This sign-in was not started in this tab. Sign in again.");
+    }
     const code = params.get("code");
-    if (!code) throw new Error(`The provider denied the sign-in: ${params.get("error_description") ?? params.get("error")}`);
-    const body = { provider: started.provider, verifier: started.verifier, code, issuer: params.get("iss"), redirect_uri: redirectUri() };
+    if (!code) {
+      throw new Error(`The provider denied the sign-in: ${params.get("error_description") ?? params.get("error")}`);
+    }
+    const body = {
+      provider: started.provider,
+      verifier: started.verifier,
+      code,
+      issuer: params.get("iss"),
+      redirect_uri: redirectUri(),
+    };
     const { token, user } = await request("sign-in/code", { method: "POST", body });
     await signIn({ header: `Bearer ${token}`, name: null, person: user.name });
   } catch (error) {
@@ -44,6 +57,10 @@ export async function endSession() {
     signOut("");
   } catch (error) {
     // After a 401, the session has ended already.
-    signOut(session.value.credential ? `You are signed out, but the session is valid until it expires. ${describe(error)}` : "");
+    signOut(
+      session.value.credential
+        ? `You are signed out, but the session is valid until it expires. ${describe(error)}`
+        : "",
+    );
   }
 }

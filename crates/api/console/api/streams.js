@@ -22,7 +22,8 @@ const LOG_CHARS_MAX = 32_000_000;
  */
 async function* lines(path, signal) {
   const own = new AbortController();
-  const watch = () => setTimeout(() => own.abort(new DOMException("The node stopped responding.", "TimeoutError")), SILENCE_TIMEOUT_MS);
+  const watch = () =>
+    setTimeout(() => own.abort(new DOMException("The node stopped responding.", "TimeoutError")), SILENCE_TIMEOUT_MS);
   let timer = watch();
   try {
     const { body } = await open(path, { signal: AbortSignal.any([signal, own.signal]) });
@@ -90,10 +91,14 @@ export function useLog() {
   const snapshot = () => ({ entries: held.entries.toReversed(), total: held.total });
   useEffect(() => {
     if (paused) return;
-    const timer = setInterval(() => setShown((last) => (last.total === held.total ? last : snapshot())), RENDER_INTERVAL_MS);
+    const timer = setInterval(
+      () => setShown((last) => (last.total === held.total ? last : snapshot())),
+      RENDER_INTERVAL_MS,
+    );
     return () => clearInterval(timer);
   }, [paused]);
-  const size = (/** @type {MessagePayload | undefined} */ entry) => (entry?.payload ?? entry?.payload_base64 ?? "").length;
+  const size = (/** @type {MessagePayload | undefined} */ entry) =>
+    (entry?.payload ?? entry?.payload_base64 ?? "").length;
   return {
     ...shown,
     paused,

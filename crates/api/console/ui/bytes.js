@@ -5,9 +5,11 @@ const INDENT_LEVELS_MAX = 20;
 
 export const utf8 = (/** @type {string} */ text) => new TextEncoder().encode(text);
 
-export const toBase64 = (/** @type {Uint8Array} */ data) => btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));
+export const toBase64 = (/** @type {Uint8Array} */ data) =>
+  btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));
 
-export const toHex = (/** @type {Uint8Array} */ data) => Array.from(data, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
+export const toHex = (/** @type {Uint8Array} */ data) =>
+  Array.from(data, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
 
 /** @param {string} text */
 export function fromBase64(text) {
@@ -21,7 +23,9 @@ export function fromBase64(text) {
 /** @param {string} text */
 export function fromHex(text) {
   const digits = text.replace(/\s/g, "");
-  if (digits.length % 2 || /[^0-9a-f]/i.test(digits)) throw new Error("The payload is not valid hex: use pairs of the digits 0-9 and a-f.");
+  if (digits.length % 2 || /[^0-9a-f]/i.test(digits)) {
+    throw new Error("The payload is not valid hex: use pairs of the digits 0-9 and a-f.");
+  }
   return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }
 

@@ -21,11 +21,14 @@ const TICK_MINUTES = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880, 4
 const RANGES = [["15", "15 min"], ["60", "1 hour"], ["360", "6 hours"], ["1440", "1 day"], ["10080", "7 days"]];
 
 /** @type {(params: Route["params"]) => number} */
-export const rangeSeconds = (params) => Number((RANGES.find(([minutes]) => minutes === params.minutes) ?? RANGES[0])[0]) * 60;
+export const rangeSeconds = (params) =>
+  Number((RANGES.find(([minutes]) => minutes === params.minutes) ?? RANGES[0])[0]) * 60;
 
 /** @param {Pick<Route, "params">} props */
 export function TimeRange({ params }) {
-  return html`<${Segmented} label="Time range" options=${RANGES} value=${String(rangeSeconds(params) / 60)} onChange=${(minutes) => setParams({ ...params, minutes })} />`;
+  return html`<${Segmented} label="Time range" options=${RANGES} value=${String(rangeSeconds(params) / 60)} onChange=${(
+    minutes,
+  ) => setParams({ ...params, minutes })} />`;
 }
 
 /** A tick at midnight names its day. */
@@ -43,12 +46,16 @@ export function Chart({ title, points, series, intervalMs, spanMs, max, unit = "
     const afterGap = index > 0 && point.at - points[index - 1].at > GAP_INTERVALS * intervalMs;
     return afterGap ? [{ at: point.at - intervalMs }, point] : [point];
   });
-  const data = [rows.map(({ at }) => at), ...series.map(([field]) => rows.map((/** @type {Values} */ row) => row[field] ?? null))];
+  const data = [
+    rows.map(({ at }) => at),
+    ...series.map(([field]) => rows.map((/** @type {Values} */ row) => row[field] ?? null)),
+  ];
 
   useLayoutEffect(() => {
     const element = holder.current;
     if (!element) return;
-    const chart = (plot.current = new uPlot(options(element, series.length, { spanMs, max, unit }, setHovered), data, element));
+    const chart =
+      (plot.current = new uPlot(options(element, series.length, { spanMs, max, unit }, setHovered), data, element));
     const observer = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
     observer.observe(element);
     return () => {
@@ -66,7 +73,11 @@ export function Chart({ title, points, series, intervalMs, spanMs, max, unit = "
         <h2>${title}</h2>
         <p class="legend">
           ${(hovered !== null || isStale) && html`<span>${time(data[0][shown])}</span>`}
-          ${series.map(([, label], index) => html`<span class="series-${index}">${label} <b>${rate(data[index + 1][shown])}${unit}</b></span>`)}
+          ${
+            series.map(([, label], index) =>
+              html`<span class="series-${index}">${label} <b>${rate(data[index + 1][shown])}${unit}</b></span>`
+            )
+          }
         </p>
       </div>
       <div class="plot" ref=${holder} role="img" aria-label="Chart: ${title}" />
@@ -104,14 +115,34 @@ function options(element, seriesCount, { spanMs, max: top, unit }, onHover) {
       y: { range: upTo((max) => [0, top ?? Math.max(1, (max ?? 0) * 1.15)]) },
     },
     axes: [
-      { ...axis, size: 26, space: 64, grid: { show: false }, incrs: TICK_MINUTES.map((minutes) => minutes * 60_000), values: labels(tickLabel) },
-      { ...axis, size: 44, grid: { stroke: colour("line"), width: 1 }, values: labels((value) => COMPACT.format(value) + unit) },
+      {
+        ...axis,
+        size: 26,
+        space: 64,
+        grid: { show: false },
+        incrs: TICK_MINUTES.map((minutes) => minutes * 60_000),
+        values: labels(tickLabel),
+      },
+      {
+        ...axis,
+        size: 44,
+        grid: { stroke: colour("line"), width: 1 },
+        values: labels((value) => COMPACT.format(value) + unit),
+      },
     ],
-    series: [{}, ...Array.from({ length: seriesCount }, (_, index) => {
-      const stroke = colour(`series-${index}`);
-      // The second series is dashed, so that colour is not the only difference.
-      return { stroke, width: 2, points: { show: false, filter: lastPoint, fill: stroke, size: 5 }, ...(index ? { dash: [6, 3] } : { fill: stroke.replace("rgb(", "rgba(").replace(")", ", 0.08)") }) };
-    })],
+    series: [
+      {},
+      ...Array.from({ length: seriesCount }, (_, index) => {
+        const stroke = colour(`series-${index}`);
+        // The second series is dashed, so that colour is not the only difference.
+        return {
+          stroke,
+          width: 2,
+          points: { show: false, filter: lastPoint, fill: stroke, size: 5 },
+          ...(index ? { dash: [6, 3] } : { fill: stroke.replace("rgb(", "rgba(").replace(")", ", 0.08)") }),
+        };
+      }),
+    ],
     hooks: { setCursor: [(/** @type {uPlot} */ plot) => onHover(plot.cursor.idx ?? null)] },
   };
 }

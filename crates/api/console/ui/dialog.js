@@ -48,7 +48,10 @@ function Modal({ title, content, serial }) {
  * @param {Html} content
  */
 export function showDetails(title, content) {
-  show(title, html`<div class="stack">${content}<div class="row submit"><button onClick=${close}>Close</button></div></div>`);
+  show(
+    title,
+    html`<div class="stack">${content}<div class="row submit"><button onClick=${close}>Close</button></div></div>`,
+  );
 }
 
 /**
@@ -92,15 +95,22 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
   });
   const all = typeof fields === "function" ? fields(values) : fields;
   const group = (/** @type {boolean} */ advanced) => html`
-    <${Fields} fields=${all.filter((field) => Boolean(field.advanced) === advanced)} values=${values} onChange=${setValues} />`;
+    <${Fields} fields=${
+      all.filter((field) => Boolean(field.advanced) === advanced)
+    } values=${values} onChange=${setValues} />`;
   return html`
     <form class="stack" onSubmit=${form.submit}>
       ${intro && html`<div class="prose">${intro}</div>`}
       ${group(false)}
-      ${all.some((field) => field.advanced) && html`<details><summary>More settings</summary><div class="stack">${group(true)}</div></details>`}
+      ${
+        all.some((field) => field.advanced)
+        && html`<details><summary>More settings</summary><div class="stack">${group(true)}</div></details>`
+      }
       ${footer?.(values)}
       ${review && html`<div role="status" ref=${summary}>${isReviewed && reviewed?.content}</div>`}
-      <${SubmitRow} ...${form} label=${review && !isReviewed ? "Review" : label} kind=${danger ? "danger" : "primary"}><button type="button" onClick=${close}>Cancel</button><//>
+      <${SubmitRow} ...${form} label=${review && !isReviewed ? "Review" : label} kind=${
+        danger ? "danger" : "primary"
+      }><button type="button" onClick=${close}>Cancel</button><//>
     </form>`;
 }
 

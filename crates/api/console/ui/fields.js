@@ -19,17 +19,26 @@ export const EXPIRY_FIELD = {
   name: "expires_in_s",
   label: "Expires",
   type: "select",
-  options: [["3600", "In 1 hour"], ["86400", "In 1 day"], ["2592000", "In 30 days"], ["31536000", "In 1 year"], ["", "Never"]],
+  options: [
+    ["3600", "In 1 hour"],
+    ["86400", "In 1 day"],
+    ["2592000", "In 30 days"],
+    ["31536000", "In 1 year"],
+    ["", "Never"],
+  ],
 };
 
 /** @param {{ fields: Field[], values: Values, onChange: (values: Values) => void }} props */
 export function Fields({ fields, values, onChange }) {
   return fields.map((field) => html`
-    <${Control} key=${field.name} field=${field} value=${values[field.name]} set=${(value) => onChange({ ...values, [field.name]: value })} />`);
+    <${Control} key=${field.name} field=${field} value=${values[field.name]} set=${(value) =>
+      onChange({ ...values, [field.name]: value })} />`
+  );
 }
 
 /** @type {(field: Field) => string[][]} */
-const optionsOf = (field) => (field.options ?? []).map((option) => (typeof option === "string" ? [option, option] : option));
+const optionsOf = (field) =>
+  (field.options ?? []).map((option) => (typeof option === "string" ? [option, option] : option));
 
 /** @param {{ field: Field, value: any, set: (value: unknown) => void }} props */
 function Control({ field, value, set }) {
@@ -40,7 +49,8 @@ function Control({ field, value, set }) {
   if (type === "checkbox") {
     return html`
       <div class="field toggle">
-        <label class="check"><input type="checkbox" ...${common} checked=${Boolean(value)} onChange=${(event) => set(event.target.checked)} />${label}</label>
+        <label class="check"><input type="checkbox" ...${common} checked=${Boolean(value)} onChange=${(event) =>
+          set(event.target.checked)} />${label}</label>
         ${hint}
       </div>`;
   }
@@ -51,25 +61,38 @@ function Control({ field, value, set }) {
       <fieldset class="field">
         <legend>${label}</legend>
         <div class="row">
-          ${optionsOf(field).map(([option, text]) => html`
+          ${
+            optionsOf(field).map(([option, text]) => html`
             <label class="check">
               <input type="checkbox" name=${name} value=${option} checked=${chosen.includes(option)}
-                onChange=${(event) => set(event.target.checked ? [...chosen, option] : chosen.filter((other) => other !== option))} />${text}
-            </label>`)}
+                onChange=${(event) =>
+                  set(
+                    event.target.checked ? [...chosen, option] : chosen.filter((other) => other !== option),
+                  )} />${text}
+            </label>`)
+          }
         </div>
         ${hint}
       </fieldset>`;
   }
   const bound = { ...common, value: value ?? "", onInput: (/** @type {any} */ event) => set(event.target.value) };
-  const literal = { placeholder, autocomplete: field.autocomplete ?? (type === "password" ? "new-password" : "off"), autocapitalize: "none", spellcheck: false };
+  const literal = {
+    placeholder,
+    autocomplete: field.autocomplete ?? (type === "password" ? "new-password" : "off"),
+    autocapitalize: "none",
+    spellcheck: false,
+  };
   let control;
   if (type === "select") {
-    control = html`<select ...${bound} onChange=${bound.onInput}>${optionsOf(field).map(([option, text]) => html`<option value=${option}>${text}</option>`)}</select>`;
+    control = html`<select ...${bound} onChange=${bound.onInput}>${
+      optionsOf(field).map(([option, text]) => html`<option value=${option}>${text}</option>`)
+    }</select>`;
   } else if (type === "textarea" || type === "pem") {
     control = html`<textarea rows=${field.rows ?? 3} ...${bound} ...${literal} />`;
   } else if (type === "file") {
     // Forms compare their values as JSON, in which all files are equal.
-    control = html`<input type="file" ...${common} onChange=${(event) => set({ file: event.target.files[0], chosenAt: event.timeStamp })} />`;
+    control = html`<input type="file" ...${common} onChange=${(event) =>
+      set({ file: event.target.files[0], chosenAt: event.timeStamp })} />`;
   } else {
     control = html`<input type=${type} min=${field.min} max=${field.max} ...${bound} ...${literal} />`;
   }
@@ -77,7 +100,11 @@ function Control({ field, value, set }) {
     <div class="field ${field.narrow ? "narrow" : ""}">
       <label for=${id}>${label}</label>
       ${control}
-      ${type === "pem" && html`<input type="file" aria-label="${label}: read from a file" onChange=${(event) => readPem(event.target, set)} />`}
+      ${
+        type === "pem"
+        && html`<input type="file" aria-label="${label}: read from a file" onChange=${(event) =>
+          readPem(event.target, set)} />`
+      }
       ${hint}
     </div>`;
 }
@@ -89,6 +116,8 @@ function Control({ field, value, set }) {
 async function readPem(input, set) {
   const file = input.files?.[0];
   if (!file) return;
-  input.setCustomValidity(file.size > PEM_BYTES_MAX ? `This file is too large: the limit is ${PEM_BYTES_MAX / 1024} KiB.` : "");
+  input.setCustomValidity(
+    file.size > PEM_BYTES_MAX ? `This file is too large: the limit is ${PEM_BYTES_MAX / 1024} KiB.` : "",
+  );
   if (input.reportValidity()) set(await file.text());
 }

@@ -14,8 +14,13 @@ export const hasDryRun = (path) => !/^(clients|sessions|retained|device-identiti
 /** @param {Api.ChangeFinding[]} findings */
 export function findingNotices(findings) {
   const notices = findings.slice(0, LISTED_MAX).map(({ severity, section, name, field, message }) => html`
-    <${Notice} tone=${severity === "note" ? "plain" : "warn"}>${[name ? `${section}.${name}` : section, field, message].filter(Boolean).join(": ")}<//>`);
-  return html`${notices}${findings.length > LISTED_MAX && html`<p class="soft">Further findings: ${number(findings.length - LISTED_MAX)}.</p>`}`;
+    <${Notice} tone=${severity === "note" ? "plain" : "warn"}>${
+      [name ? `${section}.${name}` : section, field, message].filter(Boolean).join(": ")
+    }<//>`
+  );
+  return html`${notices}${
+    findings.length > LISTED_MAX && html`<p class="soft">Further findings: ${number(findings.length - LISTED_MAX)}.</p>`
+  }`;
 }
 
 /** The findings of the last change that was made in the current view. */

@@ -45,7 +45,8 @@ export function Filters({ fields, params, button }) {
   const timer = useRef(0);
   useEffect(() => () => clearTimeout(timer.current), []);
   // Other controls, such as a table's header, have parameters of their own.
-  const apply = (/** @type {Values} */ next) => setParams({ ...route.value.params, ...Object.fromEntries(fields.map(({ name }) => [name, next[name]])) });
+  const apply = (/** @type {Values} */ next) =>
+    setParams({ ...route.value.params, ...Object.fromEntries(fields.map(({ name }) => [name, next[name]])) });
   const change = (/** @type {Values} */ next) => {
     setValues(next);
     clearTimeout(timer.current);

@@ -24,7 +24,9 @@ export const bytes = optional((value) => {
 export const date = optional((ms) => DAY.format(ms));
 
 /** The time of day, with the date unless it is today. */
-export const time = optional((ms) => (DAY.format(ms) === DAY.format(Date.now()) ? CLOCK.format(ms) : `${DAY.format(ms)}, ${CLOCK.format(ms)}`));
+export const time = optional((
+  ms,
+) => (DAY.format(ms) === DAY.format(Date.now()) ? CLOCK.format(ms) : `${DAY.format(ms)}, ${CLOCK.format(ms)}`));
 
 export const preciseTime = optional((ms) => `${time(ms)}.${String(ms % 1000).padStart(3, "0")}`);
 
@@ -32,9 +34,16 @@ export const preciseTime = optional((ms) => `${time(ms)}.${String(ms % 1000).pad
 export const duration = optional((ms) => {
   const s = Math.max(0, Math.round(ms / 1000));
   /** @type {[number, string][]} */
-  const parts = [[Math.floor(s / 86400), "d"], [Math.floor(s / 3600) % 24, "h"], [Math.floor(s / 60) % 60, "min"], [s % 60, "s"]];
+  const parts = [
+    [Math.floor(s / 86400), "d"],
+    [Math.floor(s / 3600) % 24, "h"],
+    [Math.floor(s / 60) % 60, "min"],
+    [s % 60, "s"],
+  ];
   const first = parts.findIndex(([count]) => count > 0);
-  return first < 0 ? "0 s" : parts.slice(first, first + 2).filter(([count]) => count > 0).map((part) => part.join(" ")).join(" ");
+  return first < 0
+    ? "0 s"
+    : parts.slice(first, first + 2).filter(([count]) => count > 0).map((part) => part.join(" ")).join(" ");
 });
 
 export const ago = optional((ms) => `${duration(Date.now() - ms)} ago`);

@@ -4,7 +4,7 @@ import { fromBase64, indentJson, isJson, payloadBytes, toBase64, toHex, toText }
 import { showDetails } from "./dialog.js";
 import { save } from "./download.js";
 import { bytes, duration, number } from "./format.js";
-import { Segmented, code, facts } from "./parts.js";
+import { code, facts, Segmented } from "./parts.js";
 import { html, useState } from "./preact.js";
 
 /** @type {[string, string][]} */
@@ -17,8 +17,12 @@ const INVISIBLE = /([^\P{Cc}\t\n]|\p{Cf})/u;
 
 /** @param {string} text */
 function withVisibleControls(text) {
-  const marker = (/** @type {string} */ char) => `U+${char.codePointAt(0)?.toString(16).toUpperCase().padStart(4, "0")}`;
-  return text.split(INVISIBLE).map((part, index) => (index % 2 ? html`<span class="control">${marker(part)}</span>` : part));
+  const marker = (/** @type {string} */ char) =>
+    `U+${char.codePointAt(0)?.toString(16).toUpperCase().padStart(4, "0")}`;
+  return text.split(INVISIBLE).map((
+    part,
+    index,
+  ) => (index % 2 ? html`<span class="control">${marker(part)}</span>` : part));
 }
 
 /**
@@ -49,7 +53,13 @@ function Payload({ message }) {
   const [format, setFormat] = useState(text === null ? "hex" : json ? "json" : "text");
   const usable = FORMATS.filter(([name]) => (name === "text" ? text !== null : name !== "json" || json));
   const start = data.subarray(0, SHOWN_CHARS_MAX);
-  const shown = format === "hex" ? toHex(start) : format === "base64" ? toBase64(start) : format === "json" ? indentJson(text ?? "") : (text ?? "");
+  const shown = format === "hex"
+    ? toHex(start)
+    : format === "base64"
+    ? toBase64(start)
+    : format === "json"
+    ? indentJson(text ?? "")
+    : (text ?? "");
   const size = message.bytes ?? data.length;
   return html`
     <div class="row spread">
@@ -59,9 +69,14 @@ function Payload({ message }) {
         <button onClick=${() => save("payload.bin", new Blob([data]))}>Download</button>
       </div>
     </div>
-    <pre class="payload" tabindex="0" role="group" aria-label="Payload">${withVisibleControls(shown.slice(0, SHOWN_CHARS_MAX))}</pre>
+    <pre class="payload" tabindex="0" role="group" aria-label="Payload">${
+      withVisibleControls(shown.slice(0, SHOWN_CHARS_MAX))
+    }</pre>
     ${size > data.length && html`<p class="soft">The node returned only the first ${number(data.length)} bytes.</p>`}
-    ${shown.length > SHOWN_CHARS_MAX && html`<p class="soft">Only the start is shown. Download the payload to see all of it.</p>`}`;
+    ${
+      shown.length > SHOWN_CHARS_MAX
+      && html`<p class="soft">Only the start is shown. Download the payload to see all of it.</p>`
+    }`;
 }
 
 /**
@@ -69,30 +84,48 @@ function Payload({ message }) {
  * @param {[string, Html][]} [more] further facts
  */
 export function messageDetails(message, more = []) {
-  const { content_type, response_topic, correlation_data_base64, message_expiry_interval, payload_format_indicator, user_properties } = message.properties ?? {};
+  const {
+    content_type,
+    response_topic,
+    correlation_data_base64,
+    message_expiry_interval,
+    payload_format_indicator,
+    user_properties,
+  } = message.properties ?? {};
   return html`
-    ${facts([
-      ["Topic", code(message.topic)],
-      ...more,
-      ["QoS", message.qos],
-      ["Retain", message.retain ? "Yes" : "No"],
-      ["Content type", content_type && code(content_type)],
-      ["Response topic", response_topic && code(response_topic)],
-      ["Correlation data", correlation_data_base64 && correlationData(fromBase64(correlation_data_base64))],
-      ["Message expiry", typeof message_expiry_interval === "number" ? duration(message_expiry_interval * 1000) : null],
-      ["Payload format", payload_format_indicator ? "UTF-8" : null],
-      ["User properties", user_properties?.map(({ name, value }) => html`<div><code>${name}</code> = <code>${value}</code></div>`)],
-    ])}
+    ${
+      facts([
+        ["Topic", code(message.topic)],
+        ...more,
+        ["QoS", message.qos],
+        ["Retain", message.retain ? "Yes" : "No"],
+        ["Content type", content_type && code(content_type)],
+        ["Response topic", response_topic && code(response_topic)],
+        ["Correlation data", correlation_data_base64 && correlationData(fromBase64(correlation_data_base64))],
+        [
+          "Message expiry",
+          typeof message_expiry_interval === "number" ? duration(message_expiry_interval * 1000) : null,
+        ],
+        ["Payload format", payload_format_indicator ? "UTF-8" : null],
+        [
+          "User properties",
+          user_properties?.map(({ name, value }) => html`<div><code>${name}</code> = <code>${value}</code></div>`),
+        ],
+      ])
+    }
     <${Payload} message=${message} />`;
 }
 
 /** @param {Uint8Array} data */
 function correlationData(data) {
   const text = toText(data);
-  return text === null ? html`<span class="control">binary</span> ${code(toHex(data))}` : html`<code>${withVisibleControls(text)}</code>`;
+  return text === null
+    ? html`<span class="control">binary</span> ${code(toHex(data))}`
+    : html`<code>${withVisibleControls(text)}</code>`;
 }
 
 /** @param {{ message: Api.Message, more?: [string, Html][] }} props */
 export function ViewMessageButton({ message, more }) {
-  return html`<button aria-label="View the message on ${message.topic}" onClick=${() => showDetails("Message", messageDetails(message, more))}>View</button>`;
+  return html`<button aria-label="View the message on ${message.topic}" onClick=${() =>
+    showDetails("Message", messageDetails(message, more))}>View</button>`;
 }

@@ -46,7 +46,9 @@ export function Button({ needs = "viewer", kind, type = "button", disabled, onCl
       toast(describe(error), "bad");
     }
   };
-  return html`<button type=${type} class=${kind} disabled=${disabled || !allowed} title=${allowed ? undefined : `Requires the role ${needs}`}
+  return html`<button type=${type} class=${kind} disabled=${disabled || !allowed} title=${
+    allowed ? undefined : `Requires the role ${needs}`
+  }
     onClick=${click} ...${rest} />`;
 }
 
@@ -67,7 +69,9 @@ export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
 
 /** @param {{ error: unknown, stale?: boolean }} props */
 export function ErrorNotice({ error, stale }) {
-  return error ? html`<p class="notice bad" role="alert">${describe(error)}${stale && " The data below may be out of date."}</p>` : null;
+  return error
+    ? html`<p class="notice bad" role="alert">${describe(error)}${stale && " The data below may be out of date."}</p>`
+    : null;
 }
 
 /** @param {string[] | undefined} names */
@@ -93,15 +97,21 @@ export function whenLoaded({ data, error }, content) {
  */
 export function facts(entries) {
   const given = entries.filter(([, value]) => value !== null && value !== undefined);
-  return html`<dl class="facts">${given.map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+  return html`<dl class="facts">${
+    given.map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)
+  }</dl>`;
 }
 
 /** @param {{ label: string, value: string, link?: string, tone?: Tone | false }[]} entries */
 export function figures(entries) {
   return html`
     <dl class="figures">
-      ${entries.map(({ label, value, link, tone }) => html`
-        <div class=${tone || undefined}><dt>${link ? html`<a href=${link}>${label}</a>` : label}</dt><dd>${value}</dd></div>`)}
+      ${
+        entries.map(({ label, value, link, tone }) => html`
+        <div class=${tone || undefined}><dt>${
+          link ? html`<a href=${link}>${label}</a>` : label
+        }</dt><dd>${value}</dd></div>`)
+      }
     </dl>`;
 }
 
@@ -109,11 +119,18 @@ export function figures(entries) {
 export function Segmented({ label, options, value, onChange }) {
   return html`
     <div class="segmented" role="group" aria-label=${label}>
-      ${options.map(([option, text]) => html`<button type="button" aria-pressed=${option === value} onClick=${() => onChange(option)}>${text}</button>`)}
+      ${
+        options.map(([option, text]) =>
+          html`<button type="button" aria-pressed=${option === value} onClick=${() =>
+            onChange(option)}>${text}</button>`
+        )
+      }
     </div>`;
 }
 
 /** @param {{ label: string, value: number, max: number, warn?: boolean }} props */
 export function Meter({ label, value, max, warn }) {
-  return html`<progress class=${warn ? "warn" : undefined} aria-label=${label} value=${Math.min(value, max)} max=${max} />`;
+  return html`<progress class=${warn ? "warn" : undefined} aria-label=${label} value=${
+    Math.min(value, max)
+  } max=${max} />`;
 }

@@ -5,7 +5,12 @@ import { badge } from "./parts.js";
 import { html } from "./preact.js";
 
 /** @type {Record<string, [Tone, string]>} */
-const STATES = { starting: ["plain", "Starting"], live: ["good", "Live"], ended: ["plain", "Ended"], failed: ["bad", "Failed"] };
+const STATES = {
+  starting: ["plain", "Starting"],
+  live: ["good", "Live"],
+  ended: ["plain", "Ended"],
+  failed: ["bad", "Failed"],
+};
 
 /** @param {import("../api/streams.js").StreamStatus} status */
 export function streamStatus({ state, message, warning }) {

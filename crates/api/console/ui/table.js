@@ -43,20 +43,31 @@ function LocalPages({ rows, options }) {
   const count = Math.max(1, Math.ceil(rows.length / size));
   // A new filter returns to the first page.
   const number = chosen.params === params ? Math.min(chosen.number, count) : 1;
-  const turnTo = (/** @type {number} */ target) => (target >= 1 && target <= count ? () => choose({ params, number: target }) : undefined);
+  const turnTo = (
+    /** @type {number} */ target,
+  ) => (target >= 1 && target <= count ? () => choose({ params, number: target }) : undefined);
   const first = (number - 1) * size;
-  return [onePage(rows.slice(first, first + size), options, first), pager(`Page ${number} of ${count}`, turnTo(number - 1), turnTo(number + 1))];
+  return [
+    onePage(rows.slice(first, first + size), options, first),
+    pager(`Page ${number} of ${count}`, turnTo(number - 1), turnTo(number + 1)),
+  ];
 }
 
 /** @type {(status: string, previous?: () => void, next?: () => void) => Html} */
 function pager(status, previous, next) {
   /** @type {(label: string, turn?: () => void) => Html} */
-  const button = (label, turn) => html`<button type="button" aria-disabled=${!turn} onClick=${turn && ((event) => {
-    const card = event.target.closest(".card");
-    if (card?.getBoundingClientRect().top < 0) card.scrollIntoView();
-    turn();
-  })}>${label}</button>`;
-  return (previous || next) && html`<div class="pager"><span class="soft" role="status">${status}</span>${button("Previous", previous)}${button("Next", next)}</div>`;
+  const button = (label, turn) =>
+    html`<button type="button" aria-disabled=${!turn} onClick=${
+      turn && ((event) => {
+        const card = event.target.closest(".card");
+        if (card?.getBoundingClientRect().top < 0) card.scrollIntoView();
+        turn();
+      })
+    }>${label}</button>`;
+  return (previous || next)
+    && html`<div class="pager"><span class="soft" role="status">${status}</span>${button("Previous", previous)}${
+      button("Next", next)
+    }</div>`;
 }
 
 /**
@@ -74,10 +85,16 @@ function onePage(rows, { label, empty, key, columns: all, sorting }, first = 0) 
         <tr>${columns.map(([title, , style]) => header(title, style, sorting))}</tr>
       </thead>
       <tbody>
-        ${rows.map((row, index) => html`
+        ${
+          rows.map((row, index) => html`
           <tr key=${key?.(row) ?? index}>
-            ${columns.map(([title, cell, style]) => html`<td class=${style} data-label=${title}><div>${cell(row, first + index)}</div></td>`)}
-          </tr>`)}
+            ${
+              columns.map(([title, cell, style]) =>
+                html`<td class=${style} data-label=${title}><div>${cell(row, first + index)}</div></td>`
+              )
+            }
+          </tr>`)
+        }
       </tbody>
     </table></div>`;
 }
@@ -119,8 +136,17 @@ export function pagedTable(pages, options) {
   // A list without a total is a plain one, which the server cannot sort.
   const sorting = data?.total === undefined ? undefined : options.sorting;
   return html`
-    ${Boolean(data?.total || toolbar) && html`
-      <div class="row spread"><b class="total">${data?.total !== undefined && plural(data.total, noun)}</b><div class="row">${toolbar}</div></div>`}
-    ${whenLoaded(pages, ({ items, unanswered }) => [unansweredNotice(unanswered), onePage(items, { ...options, empty, sorting })])}
+    ${
+      Boolean(data?.total || toolbar) && html`
+      <div class="row spread"><b class="total">${
+        data?.total !== undefined && plural(data.total, noun)
+      }</b><div class="row">${toolbar}</div></div>`
+    }
+    ${
+      whenLoaded(
+        pages,
+        ({ items, unanswered }) => [unansweredNotice(unanswered), onePage(items, { ...options, empty, sorting })],
+      )
+    }
     ${pager(`Page ${number}${data ? `, ${plural(data.items.length, "row")}` : ""}`, previous, next)}`;
 }

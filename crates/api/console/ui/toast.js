@@ -19,5 +19,7 @@ export function toast(text, tone = "good") {
 }
 
 export function Toasts() {
-  return html`<div class="toasts" role="status">${useStore(toasts).map(({ text, tone }) => html`<p class=${tone}>${text}</p>`)}</div>`;
+  return html`<div class="toasts" role="status">${
+    useStore(toasts).map(({ text, tone }) => html`<p class=${tone}>${text}</p>`)
+  }</div>`;
 }

@@ -4,7 +4,7 @@ import { useList } from "../api/paging.js";
 import { useQuery } from "../api/polling.js";
 import { Filters } from "../ui/form.js";
 import { ago, duration, time, words } from "../ui/format.js";
-import { Card, Page, badge, code, unansweredNotice, whenLoaded } from "../ui/parts.js";
+import { badge, Card, code, Page, unansweredNotice, whenLoaded } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
 import { pagedTable, table } from "../ui/table.js";
 import { alarmLink } from "./alarm_links.js";
@@ -13,9 +13,17 @@ const SEVERITIES = ["info", "warning", "critical"];
 
 /** @type {import("../ui/table.js").Table<Api.Alarm>["columns"]} */
 const ALARM_COLUMNS = [
-  ["Severity", ({ severity }) => badge(severity === "critical" ? "bad" : severity === "warning" ? "warn" : "plain", words(severity))],
+  [
+    "Severity",
+    ({ severity }) =>
+      badge(severity === "critical" ? "bad" : severity === "warning" ? "warn" : "plain", words(severity)),
+  ],
   ["Alarm", ({ name }) => words(name), "nowrap"],
-  ["Message", ({ message }) => message.split(/`([^`]+)`/).map((part, index) => (index % 2 ? code(part) : part)), "wide"],
+  [
+    "Message",
+    ({ message }) => message.split(/`([^`]+)`/).map((part, index) => (index % 2 ? code(part) : part)),
+    "wide",
+  ],
   ["Node", ({ node }) => node ?? "Cluster"],
 ];
 
@@ -30,8 +38,14 @@ const LINK_COLUMN = ["Actions", (alarm) => {
  * @param {Api.Alarm[]} alarms
  */
 export function activeAlarmTable(alarms, empty = "No active alarms.") {
-  const sorted = [...alarms].sort((one, other) => SEVERITIES.indexOf(other.severity) - SEVERITIES.indexOf(one.severity));
-  return table(sorted, { label: "Active alarms", empty, columns: [...ALARM_COLUMNS, ["Since", ({ since }) => ago(since), "nowrap"], LINK_COLUMN] });
+  const sorted = [...alarms].sort((one, other) =>
+    SEVERITIES.indexOf(other.severity) - SEVERITIES.indexOf(one.severity)
+  );
+  return table(sorted, {
+    label: "Active alarms",
+    empty,
+    columns: [...ALARM_COLUMNS, ["Since", ({ since }) => ago(since), "nowrap"], LINK_COLUMN],
+  });
 }
 
 /** @param {Route} route */
@@ -40,20 +54,30 @@ export function Alarms({ params }) {
   const pages = useList("alarms/history", { field: "alarms", params: { search: params.search } });
   return html`
     <${Page} title="Alarms" intro="Problems of the cluster itself. Alerts about devices are under Fleets.">
-      <${Card} title="Active" id="active">${whenLoaded(active, ({ alarms, unanswered }) => [unansweredNotice(unanswered), activeAlarmTable(alarms)])}<//>
+      <${Card} title="Active" id="active">${
+        whenLoaded(active, ({ alarms, unanswered }) => [unansweredNotice(unanswered), activeAlarmTable(alarms)])
+      }<//>
       <${Card} title="Last 30 days" id="history">
         <p class="soft">An alarm is interrupted if the node that reported it stopped or does not respond.</p>
-        <${Filters} fields=${[{ name: "search", label: "Alarm, node, severity or message contains" }]} params=${params} />
-        ${pagedTable(pages, {
-          label: "Alarm history",
-          empty: params.search ? "No alarm matches." : "No alarms in the last 30 days.",
-          columns: [
-            ["Started", ({ since }) => time(since), "nowrap"],
-            ...ALARM_COLUMNS,
-            ["Duration", ({ since, until }) => duration((until ?? Date.now()) - since), "nowrap"],
-            ["State", ({ state }) => badge(state === "active" ? "bad" : state === "cleared" ? "good" : "plain", words(state))],
-          ],
-        })}
+        <${Filters} fields=${[{
+          name: "search",
+          label: "Alarm, node, severity or message contains",
+        }]} params=${params} />
+        ${
+          pagedTable(pages, {
+            label: "Alarm history",
+            empty: params.search ? "No alarm matches." : "No alarms in the last 30 days.",
+            columns: [
+              ["Started", ({ since }) => time(since), "nowrap"],
+              ...ALARM_COLUMNS,
+              ["Duration", ({ since, until }) => duration((until ?? Date.now()) - since), "nowrap"],
+              [
+                "State",
+                ({ state }) => badge(state === "active" ? "bad" : state === "cleared" ? "good" : "plain", words(state)),
+              ],
+            ],
+          })
+        }
       <//>
     <//>`;
 }

@@ -16,7 +16,14 @@ const FIELDS = {
     { name: "username", label: "User", required: true, autocomplete: "username" },
     { name: "password", label: "Password", type: "password", required: true, autocomplete: "current-password" },
   ],
-  token: [{ name: "token", label: "API token", type: "password", required: true, autocomplete: "off", hint: "Starts with rct_." }],
+  token: [{
+    name: "token",
+    label: "API token",
+    type: "password",
+    required: true,
+    autocomplete: "off",
+    hint: "Starts with rct_.",
+  }],
 };
 
 /** @type {Record<number, string>} */
@@ -35,8 +42,16 @@ function ProviderButton({ label, action }) {
 function Providers() {
   const { providers = [], caller } = useQuery("sign-in").data ?? {};
   return html`
-    ${caller && html`<${ProviderButton} label="Continue as ${caller.name}" action=${() => signIn({ header: "", name: null, person: caller.name })} />`}
-    ${providers.map((name) => html`<${ProviderButton} key=${name} label="Sign in with ${name}" action=${() => goToProvider(name)} />`)}`;
+    ${
+      caller
+      && html`<${ProviderButton} label="Continue as ${caller.name}" action=${() =>
+        signIn({ header: "", name: null, person: caller.name })} />`
+    }
+    ${
+      providers.map((name) =>
+        html`<${ProviderButton} key=${name} label="Sign in with ${name}" action=${() => goToProvider(name)} />`
+      )
+    }`;
 }
 
 /** @param {{ reason: string }} props */
@@ -49,7 +64,9 @@ export function SignIn({ reason }) {
   }, [method]);
   const form = useSubmit(async () => {
     try {
-      await signIn(method === "user" ? passwordCredential(values.username, values.password) : tokenCredential(values.token.trim()));
+      await signIn(
+        method === "user" ? passwordCredential(values.username, values.password) : tokenCredential(values.token.trim()),
+      );
     } catch (error) {
       throw (error instanceof ApiError && FAILURES[error.status]) || error;
     }
@@ -59,7 +76,10 @@ export function SignIn({ reason }) {
       <form class="card stack" onSubmit=${form.submit}>
         <h1 class="row"><img src="console/icon.svg" alt="" width="28" height="28" />Sign in to Rollcall</h1>
         <${Providers} />
-        <${Segmented} label="Sign in with" options=${[["user", "Password"], ["token", "API token"]]} value=${method} onChange=${setMethod} />
+        <${Segmented} label="Sign in with" options=${[
+          ["user", "Password"],
+          ["token", "API token"],
+        ]} value=${method} onChange=${setMethod} />
         <${Fields} fields=${FIELDS[method]} values=${values} onChange=${setValues} />
         <${SubmitRow} ...${form} error=${form.error ?? reason} label="Sign in" />
       </form>

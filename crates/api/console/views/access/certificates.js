@@ -6,7 +6,7 @@ import { useQuery } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { date, words } from "../../ui/format.js";
-import { Button, Card, Page, badge, clientLink, code, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, clientLink, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
 import { RevocationLists } from "./revocation_lists.js";
@@ -26,7 +26,13 @@ const AUTHORITY = {
   path: "certificate-authorities",
   noun: "CA",
   states: ["ACTIVE", "INACTIVE"],
-  extra: { name: "verification_certificate", label: "Verification certificate", type: "pem", advanced: true, hint: "Signed by the CA, with the cluster id as its common name." },
+  extra: {
+    name: "verification_certificate",
+    label: "Verification certificate",
+    type: "pem",
+    advanced: true,
+    hint: "Signed by the CA, with the cluster id as its common name.",
+  },
   effect: "A CA can be deleted only when none of its certificates are registered.",
 };
 /** @type {Kind} */
@@ -64,47 +70,91 @@ function registerButton({ path, noun, extra }) {
 function stateColumns({ path, noun, states, effect }) {
   const edit = (/** @type {Registered} */ { id, common_name, state }) => showForm({
     title: `Edit ${noun} ${common_name}`,
-    intro: `Any state but Active closes the connections that depend on this ${noun}.${states.includes("REVOKED") ? " Revoking is permanent." : ""}`,
+    intro: `Any state but Active closes the connections that depend on this ${noun}.${
+      states.includes("REVOKED") ? " Revoking is permanent." : ""
+    }`,
     fields: [{ name: "state", label: "State", type: "select", options: stateOptions(states) }],
     initial: { state: states.includes(state) ? state : "ACTIVE" },
-    submit: (values) => request(`${path}/${segment(id)}`, { method: "PUT", body: { state: values.state } }).then(() => `Saved ${noun} ${common_name}.`),
+    submit: (values) =>
+      request(`${path}/${segment(id)}`, { method: "PUT", body: { state: values.state } }).then(() =>
+        `Saved ${noun} ${common_name}.`
+      ),
   });
   return [
     ["State", ({ state }) => badge(state === "ACTIVE" ? "good" : state === "REVOKED" ? "bad" : "plain", words(state))],
-    ["Valid until", ({ not_after }) => html`${date(not_after * 1000)} ${not_after * 1000 < Date.now() && badge("bad", "Expired")}`, "nowrap"],
-    ["Actions", (one) => html`
-      <${Button} needs="admin" aria-label="Edit ${noun} ${one.common_name}" disabled=${one.state === "REVOKED"} onClick=${() => edit(one)}>Edit<//>
-      <${DeleteButton} path="${path}/${segment(one.id)}" what="${noun} ${one.common_name}" effect=${effect} />`, "actions"],
+    [
+      "Valid until",
+      ({ not_after }) => html`${date(not_after * 1000)} ${not_after * 1000 < Date.now() && badge("bad", "Expired")}`,
+      "nowrap",
+    ],
+    [
+      "Actions",
+      (one) => html`
+      <${Button} needs="admin" aria-label="Edit ${noun} ${one.common_name}" disabled=${
+        one.state === "REVOKED"
+      } onClick=${() => edit(one)}>Edit<//>
+      <${DeleteButton} path="${path}/${segment(one.id)}" what="${noun} ${one.common_name}" effect=${effect} />`,
+      "actions",
+    ],
   ];
 }
 
 /** @param {Route} route */
 export function Certificates({ params }) {
   const authorities = useQuery("certificate-authorities");
-  const pages = useList("certificates", { field: "certificates", params: { state: params.state, authority: params.authority } });
+  const pages = useList("certificates", {
+    field: "certificates",
+    params: { state: params.state, authority: params.authority },
+  });
   const filters = [
-    { name: "state", label: "State", type: "select", options: [["", "All"], ...stateOptions([...CERTIFICATE.states, "PENDING_ACTIVATION"])] },
-    { name: "authority", label: "CA", type: "select", options: [["", "All"], ...(authorities.data?.certificate_authorities ?? []).map((one) => [one.id, one.common_name])] },
+    {
+      name: "state",
+      label: "State",
+      type: "select",
+      options: [["", "All"], ...stateOptions([...CERTIFICATE.states, "PENDING_ACTIVATION"])],
+    },
+    {
+      name: "authority",
+      label: "CA",
+      type: "select",
+      options: [
+        ["", "All"],
+        ...(authorities.data?.certificate_authorities ?? []).map((one) => [one.id, one.common_name]),
+      ],
+    },
   ];
   return html`
     <${Page} title="Certificates">
       <${Card} title="Certificate authorities" actions=${registerButton(AUTHORITY)}>
-        ${whenLoaded(authorities, (data) => table(data.certificate_authorities, {
-          label: "Certificate authorities",
-          empty: "No CAs are registered.",
-          key: ({ id }) => id,
-          columns: [["Common name", (one) => one.common_name], ["SHA-256", ({ id }) => code(id)], ...stateColumns(AUTHORITY)],
-        }))}
+        ${
+          whenLoaded(authorities, (data) => table(data.certificate_authorities, {
+            label: "Certificate authorities",
+            empty: "No CAs are registered.",
+            key: ({ id }) => id,
+            columns: [
+              ["Common name", (one) => one.common_name],
+              ["SHA-256", ({ id }) => code(id)],
+              ...stateColumns(AUTHORITY),
+            ],
+          }))
+        }
       <//>
       <${RevocationLists} />
       <${Card} title="Device certificates" actions=${registerButton(CERTIFICATE)}>
         <${Filters} fields=${filters} params=${params} />
-        ${pagedTable(pages, {
-          label: "Device certificates",
-          empty: "No certificates match.",
-          key: ({ id }) => id,
-          columns: [["Common name", (one) => one.common_name], ["Client id", (one) => clientLink(one.client_id)], ["Serial", (one) => code(one.serial)], ...stateColumns(CERTIFICATE)],
-        })}
+        ${
+          pagedTable(pages, {
+            label: "Device certificates",
+            empty: "No certificates match.",
+            key: ({ id }) => id,
+            columns: [
+              ["Common name", (one) => one.common_name],
+              ["Client id", (one) => clientLink(one.client_id)],
+              ["Serial", (one) => code(one.serial)],
+              ...stateColumns(CERTIFICATE),
+            ],
+          })
+        }
       <//>
     <//>`;
 }

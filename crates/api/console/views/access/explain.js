@@ -4,7 +4,7 @@ import { request } from "../../api/http.js";
 import { Fields, QOS_FIELD } from "../../ui/fields.js";
 import { SubmitRow, useSubmit } from "../../ui/form.js";
 import { words } from "../../ui/format.js";
-import { Card, badge, code } from "../../ui/parts.js";
+import { badge, Card, code } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 
 /** @type {[Api.Action, string][]} */
@@ -17,7 +17,15 @@ export function Explain() {
   const form = useSubmit(async () => {
     const { action, username, client_id, ip, topic, qos, retain } = values;
     /** @type {Api.GivenQuestion} */
-    const body = { action, username, client_id: client_id || undefined, ip: ip || undefined, topic: connects ? undefined : topic, qos: Number(qos), retain };
+    const body = {
+      action,
+      username,
+      client_id: client_id || undefined,
+      ip: ip || undefined,
+      topic: connects ? undefined : topic,
+      qos: Number(qos),
+      retain,
+    };
     setResult({ ...(await request("policies/explain", { method: "POST", body })), values });
   });
   /** @type {Field[]} */
@@ -36,9 +44,13 @@ export function Explain() {
         <div class="inline"><${Fields} fields=${fields} values=${values} onChange=${setValues} /></div>
         <${SubmitRow} ...${form} label="Explain">
           <span role="status">
-            ${result?.values === values && html`
-              ${result.allowed ? badge("good", "Allowed") : badge("bad", "Denied")} Decided by: ${words(result.decided_by).toLowerCase()} ${result.rule && code(result.rule)}
-              ${values.username && !result.stored_user && " (no stored user has this name)"}`}
+            ${
+              result?.values === values && html`
+              ${result.allowed ? badge("good", "Allowed") : badge("bad", "Denied")} Decided by: ${
+                words(result.decided_by).toLowerCase()
+              } ${result.rule && code(result.rule)}
+              ${values.username && !result.stored_user && " (no stored user has this name)"}`
+            }
           </span>
         <//>
       </form>

@@ -5,7 +5,7 @@ import { useQuery } from "../../api/polling.js";
 import { showForm } from "../../ui/dialog.js";
 import { splitLines } from "../../ui/fields.js";
 import { words } from "../../ui/format.js";
-import { Button, Card, Page, badge, code, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { ACTIONS, Explain } from "./explain.js";
@@ -15,19 +15,38 @@ import { dryRun, previewSummary } from "./policy_preview.js";
 const FIELDS = [
   { name: "effect", label: "Effect", type: "select", options: [["allow", "Allow"], ["deny", "Deny"]] },
   { name: "actions", label: "Actions", type: "checks", options: ACTIONS },
-  { name: "resources", label: "Topics", type: "textarea", hint: "One pattern per line, such as fleet/${ClientId}/#. Empty matches all topics." },
+  {
+    name: "resources",
+    label: "Topics",
+    type: "textarea",
+    hint: "One pattern per line, such as fleet/${ClientId}/#. Empty matches all topics.",
+  },
   { name: "username", label: "User", placeholder: "Any", hint: "* matches any characters." },
   { name: "client_id", label: "Client id", placeholder: "Any" },
   { name: "ip", label: "Address or CIDR block", placeholder: "Any", advanced: true },
   { name: "qos", label: "QoS", type: "checks", options: ["0", "1", "2"], advanced: true },
-  { name: "retain", label: "Publishes", type: "select", options: [["3", "All"], ["1", "Only retained"], ["2", "Only not retained"]], advanced: true },
+  {
+    name: "retain",
+    label: "Publishes",
+    type: "select",
+    options: [["3", "All"], ["1", "Only retained"], ["2", "Only not retained"]],
+    advanced: true,
+  },
 ];
 
 /** @type {(values: Values) => Api.GivenPolicy} */
 function toPolicy({ name, effect, actions, resources, username, client_id, ip, qos, retain }) {
   /** @type {Partial<Api.GivenPolicy>} */
   const clients = { username: username || null, client_id: client_id || null, ip: ip || null };
-  return { name, effect, actions, resources: splitLines(resources), ...clients, qos: qos.map(Number), retain: Number(retain) };
+  return {
+    name,
+    effect,
+    actions,
+    resources: splitLines(resources),
+    ...clients,
+    qos: qos.map(Number),
+    retain: Number(retain),
+  };
 }
 
 /** @type {(name: string, place: number) => Promise<null>} */
@@ -44,14 +63,25 @@ async function edit(existing) {
     title: existing ? `Edit policy ${existing}` : "Create policy",
     intro: "The change also applies to connected clients.",
     fields: [{ name: "name", label: "Name", required: true, disabled: Boolean(existing) }, ...FIELDS],
-    initial: { ...value, resources: value.resources.join("\n"), qos: value.qos.map(String), retain: String(value.retain) },
+    initial: {
+      ...value,
+      resources: value.resources.join("\n"),
+      qos: value.qos.map(String),
+      retain: String(value.retain),
+    },
     async review(values) {
       const set = [toPolicy(values)];
       const preview = await dryRun({ set });
-      const shadowing = existing ? undefined : preview.unreachable.find(({ name }) => name === values.name)?.shadowed_by[0];
+      const shadowing = existing
+        ? undefined
+        : preview.unreachable.find(({ name }) => name === values.name)?.shadowed_by[0];
       place = shadowing === undefined ? undefined : preview.order.indexOf(shadowing);
       if (place === undefined) return previewSummary(preview, values.name);
-      return previewSummary(await dryRun({ set, place }), values.name, `It is saved before ${shadowing}, because it would be unreachable after it.`);
+      return previewSummary(
+        await dryRun({ set, place }),
+        values.name,
+        `It is saved before ${shadowing}, because it would be unreachable after it.`,
+      );
     },
     async submit(values) {
       await request(`policies/${segment(values.name)}`, { method: "PUT", headers, body: toPolicy(values) });
@@ -65,7 +95,12 @@ async function edit(existing) {
 /** @type {(name: string, place: number) => Promise<void>} */
 async function move(name, place) {
   const intro = previewSummary(await dryRun({ move: name, place }), name);
-  showForm({ title: `Move policy ${name}?`, intro, label: "Move", submit: () => putPlace(name, place).then(() => `Moved policy ${name}.`) });
+  showForm({
+    title: `Move policy ${name}?`,
+    intro,
+    label: "Move",
+    submit: () => putPlace(name, place).then(() => `Moved policy ${name}.`),
+  });
 }
 
 /** @param {string} name */
@@ -83,7 +118,13 @@ function nameCell(name, unreachable) {
 
 /** @param {Api.Policy} policy */
 function conditions({ username, client_id, ip, qos, retain }) {
-  const all = [["User", username], ["Client id", client_id], ["Address", ip], ["QoS", qos.length < 3 ? qos.join(", ") : null], ["Retain", [null, "true", "false"][retain]]];
+  const all = [
+    ["User", username],
+    ["Client id", client_id],
+    ["Address", ip],
+    ["QoS", qos.length < 3 ? qos.join(", ") : null],
+    ["Retain", [null, "true", "false"][retain]],
+  ];
   const given = all.filter(([, value]) => value);
   return given.length ? given.map(([name, value]) => html`<div>${name} ${code(value)}</div>`) : "All clients";
 }
@@ -91,26 +132,42 @@ function conditions({ username, client_id, ip, qos, retain }) {
 export function Policies() {
   const loaded = useQuery("policies");
   return html`
-    <${Page} title="Policies" intro="The first matching policy decides. Positions start at 0, as in the API and the commands." actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => edit()}>Create policy<//>`}>
+    <${Page} title="Policies" intro="The first matching policy decides. Positions start at 0, as in the API and the commands." actions=${html`<${Button} needs="admin" kind="primary" onClick=${() =>
+      edit()}>Create policy<//>`}>
       <${Card}>
-        ${whenLoaded(loaded, ({ policies, unreachable = [] }) => table(policies, {
-          label: "Policies",
-          empty: "No policies. The configured default effect decides.",
-          key: ({ name }) => name,
-          columns: [
-            ["Position", (_, index) => index],
-            ["Name", ({ name }) => nameCell(name, unreachable)],
-            ["Effect", ({ effect }) => badge(effect === "allow" ? "good" : "bad", words(effect))],
-            ["Operations", ({ actions }) => ACTIONS.filter(([action]) => actions.includes(action)).map(([, label]) => label).join(", ")],
-            ["Topics", ({ resources }) => (resources.length ? resources.map((topic) => html`<div>${code(topic)}</div>`) : "All")],
-            ["Applies to", conditions],
-            ["Actions", ({ name }, index) => html`
-              <${Button} needs="admin" aria-label="Move ${name} up" disabled=${index === 0} onClick=${() => move(name, index - 1)}>↑<//>
-              <${Button} needs="admin" aria-label="Move ${name} down" disabled=${index === policies.length - 1} onClick=${() => move(name, index + 1)}>↓<//>
+        ${
+          whenLoaded(loaded, ({ policies, unreachable = [] }) => table(policies, {
+            label: "Policies",
+            empty: "No policies. The configured default effect decides.",
+            key: ({ name }) => name,
+            columns: [
+              ["Position", (_, index) => index],
+              ["Name", ({ name }) => nameCell(name, unreachable)],
+              ["Effect", ({ effect }) => badge(effect === "allow" ? "good" : "bad", words(effect))],
+              [
+                "Operations",
+                ({ actions }) =>
+                  ACTIONS.filter(([action]) => actions.includes(action)).map(([, label]) => label).join(", "),
+              ],
+              [
+                "Topics",
+                (
+                  { resources },
+                ) => (resources.length ? resources.map((topic) => html`<div>${code(topic)}</div>`) : "All"),
+              ],
+              ["Applies to", conditions],
+              ["Actions", ({ name }, index) => html`
+              <${Button} needs="admin" aria-label="Move ${name} up" disabled=${index === 0} onClick=${() =>
+                move(name, index - 1)}>↑<//>
+              <${Button} needs="admin" aria-label="Move ${name} down" disabled=${
+                index === policies.length - 1
+              } onClick=${() => move(name, index + 1)}>↓<//>
               <${Button} needs="admin" aria-label="Edit policy ${name}" onClick=${() => edit(name)}>Edit<//>
-              <${Button} needs="admin" kind="risky" aria-label="Delete policy ${name}" onClick=${() => remove(name)}>Delete<//>`, "actions"],
-          ],
-        }))}
+              <${Button} needs="admin" kind="risky" aria-label="Delete policy ${name}" onClick=${() =>
+                remove(name)}>Delete<//>`, "actions"],
+            ],
+          }))
+        }
       <//>
       <${Explain} />
     <//>`;

@@ -3,7 +3,7 @@
 import { request } from "../../api/http.js";
 import { findingNotices } from "../../ui/findings.js";
 import { number } from "../../ui/format.js";
-import { Notice, code, facts } from "../../ui/parts.js";
+import { code, facts, Notice } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 
 /** @type {(change: Api.GivenPolicyChange) => Promise<Api.PolicyChangeResult>} */
@@ -18,12 +18,19 @@ export function previewSummary({ order, findings = [], impact }, name, note) {
   if (!impact) throw new Error("The node did not report the impact of the change.");
   return html`
     <div class="stack">
-      <${Notice} tone="plain">Affected clients: ${number(impact.clients_affected)} of ${number(impact.clients_checked)}.<//>
+      <${Notice} tone="plain">Affected clients: ${number(impact.clients_affected)} of ${
+        number(impact.clients_checked)
+      }.<//>
       ${note && html`<${Notice} tone="warn">${note}<//>`}
-      ${facts([
-        ["Position", order.includes(name) ? `${order.indexOf(name)} (0 is first, ${order.length - 1} is last)` : null],
-        ["For example", impact.examples.length ? code(impact.examples.join(", ")) : null],
-      ])}
+      ${
+        facts([
+          [
+            "Position",
+            order.includes(name) ? `${order.indexOf(name)} (0 is first, ${order.length - 1} is last)` : null,
+          ],
+          ["For example", impact.examples.length ? code(impact.examples.join(", ")) : null],
+        ])
+      }
       ${findingNotices(findings)}
     </div>`;
 }

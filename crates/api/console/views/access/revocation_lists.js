@@ -5,7 +5,7 @@ import { useQuery } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { findingNotices } from "../../ui/findings.js";
 import { date, number } from "../../ui/format.js";
-import { Button, Card, badge, code, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, code, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
@@ -23,7 +23,13 @@ async function upload(path, file) {
 const importList = () => showForm({
   title: "Import revocation list",
   intro: "The list replaces its issuer's older list, and closes the connections of the certificates that it revokes.",
-  fields: [{ name: "list", label: "List in PEM or DER", type: "file", required: true, hint: "For an intermediate CA that is not registered, append its certificate to the PEM." }],
+  fields: [{
+    name: "list",
+    label: "List in PEM or DER",
+    type: "file",
+    required: true,
+    hint: "For an intermediate CA that is not registered, append its certificate to the PEM.",
+  }],
   label: "Import",
   async review({ list }) {
     /** @type {Api.DryRun} */
@@ -41,19 +47,27 @@ export function RevocationLists() {
   const lists = useQuery("revocation-lists");
   return html`
     <${Card} title="Revocation lists" actions=${html`<${Button} needs="admin" onClick=${importList}>Import list<//>`}>
-      ${whenLoaded(lists, (data) => table(data.revocation_lists, {
-        label: "Revocation lists",
-        empty: "No revocation lists are imported.",
-        key: ({ id }) => id,
-        columns: [
-          ["Issuer", (one) => one.issuer],
-          ["Id", (one) => code(one.id)],
-          ["Serials", (one) => number(one.serials)],
-          ["Issued", (one) => date(one.this_update * 1000), "nowrap"],
-          ["Next update", (one) => html`${one.next_update && date(one.next_update * 1000)} ${one.stale && badge("warn", "Stale")}`, "nowrap"],
-          ["Actions", (one) => html`
-            <${DeleteButton} path="revocation-lists/${segment(one.id)}" what="the list of ${one.issuer}" effect="Its certificates are accepted again." />`, "actions"],
-        ],
-      }))}
+      ${
+        whenLoaded(lists, (data) => table(data.revocation_lists, {
+          label: "Revocation lists",
+          empty: "No revocation lists are imported.",
+          key: ({ id }) => id,
+          columns: [
+            ["Issuer", (one) => one.issuer],
+            ["Id", (one) => code(one.id)],
+            ["Serials", (one) => number(one.serials)],
+            ["Issued", (one) => date(one.this_update * 1000), "nowrap"],
+            [
+              "Next update",
+              (one) => html`${one.next_update && date(one.next_update * 1000)} ${one.stale && badge("warn", "Stale")}`,
+              "nowrap",
+            ],
+            ["Actions", (one) => html`
+            <${DeleteButton} path="revocation-lists/${
+              segment(one.id)
+            }" what="the list of ${one.issuer}" effect="Its certificates are accepted again." />`, "actions"],
+          ],
+        }))
+      }
     <//>`;
 }

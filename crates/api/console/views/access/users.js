@@ -3,13 +3,13 @@
 import { CREATE_ONLY, query, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
-import { ROLES, keep, passwordCredential, session } from "../../api/session.js";
+import { keep, passwordCredential, ROLES, session } from "../../api/session.js";
 import { loadRole } from "../../api/sign_in.js";
 import { href } from "../../router.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { NONE, plural, words } from "../../ui/format.js";
-import { Button, Card, Page, badge, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
 
@@ -24,7 +24,12 @@ const ROLE_HINTS = {
 };
 
 /** @type {Field} */
-const ALLOW_WEAK_FIELD = { name: "allow_weak", label: "Allow a weak password", type: "checkbox", hint: "For a deployed device whose password cannot be changed." };
+const ALLOW_WEAK_FIELD = {
+  name: "allow_weak",
+  label: "Allow a weak password",
+  type: "checkbox",
+  hint: "For a deployed device whose password cannot be changed.",
+};
 
 /** @type {Field[]} */
 const FILTERS = [
@@ -42,7 +47,10 @@ export function changeOwnPassword({ name, role }) {
     ],
     async submit({ password, repeated }) {
       if (password !== repeated) throw new Error("The passwords differ.");
-      await request(`users/${segment(name ?? "")}/password`, { method: "PUT", body: { password, reject_weak_password: true } });
+      await request(`users/${segment(name ?? "")}/password`, {
+        method: "PUT",
+        body: { password, reject_weak_password: true },
+      });
       keep({ ...passwordCredential(name ?? "", password), role });
       return "Changed your password.";
     },
@@ -55,14 +63,24 @@ function edit(user) {
     title: user ? `Edit user ${user.username}` : "Create user",
     fields: ({ role }) => [
       { name: "username", label: "User name", required: true, disabled: Boolean(user) },
-      { name: "password", label: "Password", type: "password", required: !user, hint: user ? `${PASSWORD_HINT} Leave empty to keep the password.` : PASSWORD_HINT },
+      {
+        name: "password",
+        label: "Password",
+        type: "password",
+        required: !user,
+        hint: user ? `${PASSWORD_HINT} Leave empty to keep the password.` : PASSWORD_HINT,
+      },
       { name: "role", label: "Role", type: "select", options: ROLES, hint: ROLE_HINTS[role] },
       ...(role === "client" ? [ALLOW_WEAK_FIELD] : []),
     ],
     initial: user ?? { role: "client" },
     async submit({ username, password, role, allow_weak }) {
       const body = { role, password: password || undefined, reject_weak_password: !(allow_weak && role === "client") };
-      await request(`users/${segment(username)}`, { method: "PUT", body, headers: user ? { "If-Match": "*" } : CREATE_ONLY });
+      await request(`users/${segment(username)}`, {
+        method: "PUT",
+        body,
+        headers: user ? { "If-Match": "*" } : CREATE_ONLY,
+      });
       if (username === session.value.credential?.name) {
         if (password) keep({ ...passwordCredential(username, password), role });
         else await loadRole();
@@ -78,34 +96,46 @@ export function Users({ params }) {
   const pages = useList("users", { field: "users", params: filter });
   const total = useQuery(`users${query({ ...filter, limit: 1, count: true })}`).data?.total;
   return html`
-    <${Page} title="Users" actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => edit()}>Create user<//>`}>
+    <${Page} title="Users" actions=${html`<${Button} needs="admin" kind="primary" onClick=${() =>
+      edit()}>Create user<//>`}>
       <${Card} id="users" title=${typeof total === "number" ? plural(total, "user") : "Users"}>
         <${Filters} fields=${FILTERS} params=${params} />
-        ${pagedTable(pages, {
-          label: "Users",
-          empty: "No users match.",
-          key: (user) => user.username,
-          columns: [
-            ["User", (user) => html`<a href=${href("clients", "", { username: user.username })}>${user.username}</a>`],
-            ["Role", (user) => user.role],
-            ["Actions", (user) => html`
+        ${
+          pagedTable(pages, {
+            label: "Users",
+            empty: "No users match.",
+            key: (user) => user.username,
+            columns: [
+              [
+                "User",
+                (user) => html`<a href=${href("clients", "", { username: user.username })}>${user.username}</a>`,
+              ],
+              ["Role", (user) => user.role],
+              [
+                "Actions",
+                (user) => html`
               <${Button} needs="admin" aria-label="Edit user ${user.username}" onClick=${() => edit(user)}>Edit<//>
               <${DeleteButton} path="users/${segment(user.username)}" what="user ${user.username}"
-                effect="The user's connections close, and its sessions and wills are deleted on all nodes." />`, "actions"],
-          ],
-        })}
+                effect="The user's connections close, and its sessions and wills are deleted on all nodes." />`,
+                "actions",
+              ],
+            ],
+          })
+        }
       <//>
       <${Card} title="Authenticators of this node">
-        ${whenLoaded(useQuery("authenticators"), ({ authenticators }) => table(authenticators, {
-          label: "Authenticators",
-          empty: "No authenticators are configured.",
-          columns: [
-            ["Name", (one) => one.name],
-            ["Kind", (one) => one.kind],
-            ["State", (one) => badge(one.state === "ready" ? "good" : "warn", words(one.state))],
-            ["Last error", (one) => one.last_error?.detail ?? NONE],
-          ],
-        }))}
+        ${
+          whenLoaded(useQuery("authenticators"), ({ authenticators }) => table(authenticators, {
+            label: "Authenticators",
+            empty: "No authenticators are configured.",
+            columns: [
+              ["Name", (one) => one.name],
+              ["Kind", (one) => one.kind],
+              ["State", (one) => badge(one.state === "ready" ? "good" : "warn", words(one.state))],
+              ["Last error", (one) => one.last_error?.detail ?? NONE],
+            ],
+          }))
+        }
       <//>
     <//>`;
 }

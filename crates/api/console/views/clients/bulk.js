@@ -32,10 +32,19 @@ export function useBulkAction(key, { data }, fetchSlice, kind) {
       onChange=${() => select(ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id])} />`, "select"];
   const toolbar = (items.length > 0 || ids.length > 0) && html`
     <${Button} onClick=${() => select([...ids, ...items.map((one) => one.client_id)])}>Select page<//>
-    ${total > items.length && html`<${Button} onClick=${async () => select(await allMatches(fetchSlice, total))}>Select all ${number(total)}<//>`}
-    ${ids.length > 0 && html`
+    ${
+      total > items.length
+      && html`<${Button} onClick=${async () => select(await allMatches(fetchSlice, total))}>Select all ${
+        number(total)
+      }<//>`
+    }
+    ${
+      ids.length > 0 && html`
       <${Button} onClick=${() => select([])}>Clear selection<//>
-      <${Button} needs="operator" kind="risky" onClick=${() => confirmKick(ids, kind, select)}>${kind === "client" ? "Kick" : "Delete"} ${plural(ids.length, kind)}<//>`}`;
+      <${Button} needs="operator" kind="risky" onClick=${() => confirmKick(ids, kind, select)}>${
+        kind === "client" ? "Kick" : "Delete"
+      } ${plural(ids.length, kind)}<//>`
+    }`;
   return { column, toolbar };
 }
 
@@ -44,7 +53,9 @@ export function useBulkAction(key, { data }, fetchSlice, kind) {
  * @param {number} total
  */
 async function allMatches(fetchSlice, total) {
-  if (total > SELECT_ALL_MAX) throw new Error(`At most ${number(SELECT_ALL_MAX)} matches can be selected at once. Narrow the search.`);
+  if (total > SELECT_ALL_MAX) {
+    throw new Error(`At most ${number(SELECT_ALL_MAX)} matches can be selected at once. Narrow the search.`);
+  }
   const ids = [];
   /** @type {string | null} */
   let cursor = null;
@@ -63,27 +74,47 @@ async function allMatches(fetchSlice, total) {
  */
 function confirmKick(ids, kind, select) {
   const [label, done, effect] = kind === "client"
-    ? ["Kick", "Kicked", "The connections close. The clients can connect again at once; add a block rule to prevent that."]
-    : ["Delete", "Deleted", "The subscriptions and queued messages are deleted permanently, and the connections close."];
+    ? [
+      "Kick",
+      "Kicked",
+      "The connections close. The clients can connect again at once; add a block rule to prevent that.",
+    ]
+    : [
+      "Delete",
+      "Deleted",
+      "The subscriptions and queued messages are deleted permanently, and the connections close.",
+    ];
   // A second attempt must not kick the clients that have reconnected since the first.
-  let [remaining, kicked] = [ids, 0];
+  let remaining = ids;
+  let kicked = 0;
   showForm({
     title: `${label} ${plural(ids.length, kind)}?`,
     intro: html`
-      <p><code>${ids.slice(0, NAMED_MAX).join(", ")}</code>${ids.length > NAMED_MAX && ` and ${number(ids.length - NAMED_MAX)} more`}</p>
+      <p><code>${ids.slice(0, NAMED_MAX).join(", ")}</code>${
+        ids.length > NAMED_MAX && ` and ${number(ids.length - NAMED_MAX)} more`
+      }</p>
       <p>${effect}</p>`,
     fields: kind === "client" ? [DELETE_SESSION_FIELD] : [],
     label,
     danger: true,
     async submit({ delete_session = kind === "session" }) {
       while (remaining.length > 0) {
-        const result = await request("client-kicks", { method: "POST", body: { client_ids: remaining.slice(0, BATCH_SIZE), delete_session } });
+        const result = await request("client-kicks", {
+          method: "POST",
+          body: { client_ids: remaining.slice(0, BATCH_SIZE), delete_session },
+        });
         kicked += result.kicked;
         remaining = [...remaining.slice(BATCH_SIZE), ...result.unconfirmed];
         select(remaining);
-        if (result.unconfirmed.length > 0) throw new Error(`${done} ${number(kicked)} so far. Choose ${label} again for the remaining ${number(remaining.length)}.`);
+        if (result.unconfirmed.length > 0) {
+          throw new Error(
+            `${done} ${number(kicked)} so far. Choose ${label} again for the remaining ${number(remaining.length)}.`,
+          );
+        }
       }
-      return `${done} ${plural(kicked, kind)}${kicked < ids.length ? `; ${number(ids.length - kicked)} had already gone` : ""}.`;
+      return `${done} ${plural(kicked, kind)}${
+        kicked < ids.length ? `; ${number(ids.length - kicked)} had already gone` : ""
+      }.`;
     },
   });
 }

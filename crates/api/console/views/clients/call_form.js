@@ -14,13 +14,24 @@ const TIMEOUT_MARGIN_MS = 15_000;
 
 /** @type {Field[]} */
 const MESSAGE = [
-  { name: "topic", label: "Topic", required: true, hint: "A topic that the device subscribes to. A level :id becomes the call's id, which an MQTT 3 device returns in its reply topic." },
+  {
+    name: "topic",
+    label: "Topic",
+    required: true,
+    hint:
+      "A topic that the device subscribes to. A level :id becomes the call's id, which an MQTT 3 device returns in its reply topic.",
+  },
   { name: "payload", label: "Payload", type: "textarea" },
 ];
 
 /** @type {Field[]} */
 const OPTIONS = [
-  { name: "format", label: "Payload format", type: "select", options: [["text", "Text"], ["hex", "Hex"], ["base64", "Base64"]] },
+  {
+    name: "format",
+    label: "Payload format",
+    type: "select",
+    options: [["text", "Text"], ["hex", "Hex"], ["base64", "Base64"]],
+  },
   { name: "until", label: "Wait for", type: "select", options: [["reply", "Reply"], ["ack", "Acknowledgement"]] },
   { name: "timeout_s", label: "Timeout in seconds", type: "number", min: 1, max: 600, required: true },
 ];
@@ -29,10 +40,20 @@ const OPTIONS = [
 const REPLY_TOPIC = { name: "reply_topic", label: "Reply topic", placeholder: "Automatic" };
 
 /** @type {Field} */
-const ID_FORMAT = { name: "id_format", label: "Call id", type: "select", options: [["", "Hexadecimal"], ["number", "Number (32 bits)"], ["none", "None (fixed reply topic)"]] };
+const ID_FORMAT = {
+  name: "id_format",
+  label: "Call id",
+  type: "select",
+  options: [["", "Hexadecimal"], ["number", "Number (32 bits)"], ["none", "None (fixed reply topic)"]],
+};
 
 /** @type {Field} */
-const FIXED_REPLY_TOPIC = { ...REPLY_TOPIC, placeholder: "", required: true, hint: "The device's next message on this topic counts as the reply, even if the call did not cause it." };
+const FIXED_REPLY_TOPIC = {
+  ...REPLY_TOPIC,
+  placeholder: "",
+  required: true,
+  hint: "The device's next message on this topic counts as the reply, even if the call did not cause it.",
+};
 
 /** @type {Field} */
 const WAIT = { name: "wait", label: "Wait for the device to connect and subscribe", type: "checkbox" };
@@ -55,7 +76,9 @@ export function focusCallForm() {
 
 /** @param {{ id: string }} props */
 export function CallForm({ id }) {
-  const [values, setValues] = useState(/** @type {Values} */ ({ payload: "", format: "text", until: "reply", id_format: "", timeout_s: "10" }));
+  const [values, setValues] = useState(
+    /** @type {Values} */ ({ payload: "", format: "text", until: "reply", id_format: "", timeout_s: "10" }),
+  );
   const [result, setResult] = useState(/** @type {Api.CallResult | null} */ (null));
   const pending = useRef(new AbortController());
   const cancel = () => pending.current.abort();
@@ -67,7 +90,15 @@ export function CallForm({ id }) {
     const timeout_ms = Number(values.timeout_s) * 1000;
     const payload_base64 = toBase64(DECODERS[values.format](values.payload));
     /** @type {Api.GivenCall} */
-    const body = { topic, until, wait, timeout_ms, payload_base64, id_format: values.id_format || undefined, reply_topic: (wantsReply && values.reply_topic) || undefined };
+    const body = {
+      topic,
+      until,
+      wait,
+      timeout_ms,
+      payload_base64,
+      id_format: values.id_format || undefined,
+      reply_topic: (wantsReply && values.reply_topic) || undefined,
+    };
     pending.current = new AbortController();
     const signal = AbortSignal.any([pending.current.signal, AbortSignal.timeout(timeout_ms + TIMEOUT_MARGIN_MS)]);
     try {
@@ -78,7 +109,8 @@ export function CallForm({ id }) {
       setResult({ result: "unknown", id: "", reason: "cancelled", detail: "you cancelled it" });
     }
   });
-  const fields = (/** @type {Field[]} */ list) => html`<${Fields} fields=${list} values=${values} onChange=${setValues} />`;
+  const fields = (/** @type {Field[]} */ list) =>
+    html`<${Fields} fields=${list} values=${values} onChange=${setValues} />`;
   return html`
     <${Card} title="Call this device" id="call">
       <form class="stack" onSubmit=${form.submit}>
@@ -86,9 +118,13 @@ export function CallForm({ id }) {
         <div class="inline">${fields([...OPTIONS, ID_FORMAT])}</div>
         ${wantsReply && fields([values.id_format === "none" ? FIXED_REPLY_TOPIC : REPLY_TOPIC])}
         ${fields([WAIT])}
-        <${SubmitRow} ...${form} label="Call" needs=${mayCall() ? "viewer" : "operator"}>${form.busy && html`<${Button} onClick=${cancel}>Cancel<//>`}<//>
+        <${SubmitRow} ...${form} label="Call" needs=${mayCall() ? "viewer" : "operator"}>${
+          form.busy && html`<${Button} onClick=${cancel}>Cancel<//>`
+        }<//>
       </form>
-      <div role="status">${form.busy ? html`<${Notice}>Waiting for the device…<//>` : result && resultNotice(result)}</div>
+      <div role="status">${
+        form.busy ? html`<${Notice}>Waiting for the device…<//>` : result && resultNotice(result)
+      }</div>
       ${result?.reply && messageDetails(result.reply)}
     <//>`;
 }

@@ -6,7 +6,7 @@ import { useReloadOnTransition } from "../../api/streams.js";
 import { href } from "../../router.js";
 import { ago, bytes, disconnectReason, duration, plural, protocol, time, words } from "../../ui/format.js";
 import { ViewMessageButton } from "../../ui/message.js";
-import { Button, Card, Empty, Notice, Page, code, facts, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { Button, Card, code, Empty, facts, Notice, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { ClientFleets } from "../fleets/alerts.js";
 import { CallForm, focusCallForm } from "./call_form.js";
@@ -31,14 +31,16 @@ export function Client({ name: id }) {
   return html`
     <${Page} title=${id} parent=${["clients", "Clients"]} actions=${actions}
       badge=${html`<span id="status" role="status">${Boolean(data || error) && statusBadge(online)}</span>`}>
-      ${whenLoaded(loaded, (details) => html`
+      ${
+        whenLoaded(loaded, (details) => html`
         ${unansweredNotice(details.unavailable)}
         <div id="findings" class="stack">${findings(details, online, fleets.data?.alerts.length ?? 0)}</div>
         <${ClientFleets} loaded=${fleets} />
         <div class="columns">${connectionCard(details)}${sessionCard(details)}</div>
         <${Timeline} id=${id} recent=${details.connections} online=${online} />
         ${subscriptionsCard(details)}
-        <${Card} title="Rejections" id="denials">${denialTable(details.refusals, false)}<//>`)}
+        <${Card} title="Rejections" id="denials">${denialTable(details.refusals, false)}<//>`)
+      }
       <${CallForm} key=${id} id=${id} />
       <${PacketTrace} clientId=${id} />
     <//>`;
@@ -50,7 +52,9 @@ export function Client({ name: id }) {
  * @param {number} alerts
  */
 function findings({ client_id, findings: found, presence, unavailable }, online, alerts) {
-  if (found.length === 0 && alerts > 0) return html`<${Notice} tone="warn">This device has ${plural(alerts, "open alert")}.<//>`;
+  if (found.length === 0 && alerts > 0) {
+    return html`<${Notice} tone="warn">This device has ${plural(alerts, "open alert")}.<//>`;
+  }
   if (found.length === 0 && online !== null && unavailable.length === 0) {
     return presence
       ? html`<${Notice} tone="good">No problems found.<//>`
@@ -70,7 +74,8 @@ function findings({ client_id, findings: found, presence, unavailable }, online,
 }
 
 /** @param {Api.Traffic | null | undefined} counts */
-const traffic = (counts) => counts && `${plural(counts.messages, "message")}, ${plural(counts.packets, "packet")}, ${bytes(counts.bytes)}`;
+const traffic = (counts) =>
+  counts && `${plural(counts.messages, "message")}, ${plural(counts.packets, "packet")}, ${bytes(counts.bytes)}`;
 
 /** @param {Api.ClientDetails} details */
 function connectionCard({ presence, connection, connections, will, unavailable }) {
@@ -79,19 +84,32 @@ function connectionCard({ presence, connection, connections, will, unavailable }
   const address = connection?.address ?? connections[0]?.address;
   return html`
     <${Card} title="Connection" id="connection">
-      ${presence || connection ? facts([
-        [presence?.online ? "Online since" : "Offline since", presence?.since && `${time(presence.since)} (${ago(presence.since)})`],
-        ["Node", connection?.node ?? presence?.node],
-        [connection ? "Address" : "Last address", address && code(address)],
-        ["User", connection?.username || presence?.username || "Anonymous"],
-        ["Protocol", protocol(connection?.protocol_version ?? presence?.protocol_version)],
-        ["Keep-alive", keepAlive === 0 ? "Off" : keepAlive && duration(keepAlive * 1000)],
-        ["From the client", traffic(connection?.received)],
-        ["To the client", traffic(connection?.sent)],
-        ["Messages in flight", connection?.in_flight],
-        ["Last disconnect", last && `${disconnectReason(last.reason)}, ${time(last.at)}`],
-        ["Will", will && html`<div class="row">${code(will.topic)}${will.due_at && `due at ${time(will.due_at)}`}<${ViewMessageButton} message=${will} /></div>`],
-        ["Epoch", presence?.epoch],
-      ]) : html`<${Empty}>${unavailable.includes("presence") ? "Unknown." : "No accepted connection is recorded."}<//>`}
+      ${
+        presence || connection
+          ? facts([
+            [
+              presence?.online ? "Online since" : "Offline since",
+              presence?.since && `${time(presence.since)} (${ago(presence.since)})`,
+            ],
+            ["Node", connection?.node ?? presence?.node],
+            [connection ? "Address" : "Last address", address && code(address)],
+            ["User", connection?.username || presence?.username || "Anonymous"],
+            ["Protocol", protocol(connection?.protocol_version ?? presence?.protocol_version)],
+            ["Keep-alive", keepAlive === 0 ? "Off" : keepAlive && duration(keepAlive * 1000)],
+            ["From the client", traffic(connection?.received)],
+            ["To the client", traffic(connection?.sent)],
+            ["Messages in flight", connection?.in_flight],
+            ["Last disconnect", last && `${disconnectReason(last.reason)}, ${time(last.at)}`],
+            [
+              "Will",
+              will
+              && html`<div class="row">${code(will.topic)}${
+                will.due_at && `due at ${time(will.due_at)}`
+              }<${ViewMessageButton} message=${will} /></div>`,
+            ],
+            ["Epoch", presence?.epoch],
+          ])
+          : html`<${Empty}>${unavailable.includes("presence") ? "Unknown." : "No accepted connection is recorded."}<//>`
+      }
     <//>`;
 }

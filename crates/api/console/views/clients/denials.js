@@ -4,7 +4,7 @@ import { query } from "../../api/http.js";
 import { useQuery } from "../../api/polling.js";
 import { Filters } from "../../ui/form.js";
 import { NONE, number, time, words } from "../../ui/format.js";
-import { Card, Page, clientLink, code, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { Card, clientLink, code, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
@@ -25,7 +25,11 @@ export function denialTable(refusals, withClient) {
     ["Address", ({ address }) => code(address), "nowrap"],
     ["Count", ({ times }) => number(times), "number"],
   ];
-  return table(refusals, { label: "Rejections", empty: "No recent rejections.", columns: columns.filter(([title]) => withClient || title !== "Client id") });
+  return table(refusals, {
+    label: "Rejections",
+    empty: "No recent rejections.",
+    columns: columns.filter(([title]) => withClient || title !== "Client id"),
+  });
 }
 
 /** @param {Route} route */
@@ -34,10 +38,18 @@ export function Denials({ params }) {
   return html`
     <${Page} title="Rejections" intro="What the nodes rejected recently, and why. Repeats are counted in one row.">
       <${Card}>
-        <${Filters} fields=${[{ name: "text", label: "Client id, user, address or topic contains" }]} params=${params} />
-        ${whenLoaded(loaded, ({ refusals, unanswered }) => html`
+        <${Filters} fields=${[{
+          name: "text",
+          label: "Client id, user, address or topic contains",
+        }]} params=${params} />
+        ${
+          whenLoaded(loaded, ({ refusals, unanswered }) => html`
           ${unansweredNotice(unanswered)}${denialTable(refusals, true)}
-          ${refusals.length === DENIALS_MAX && html`<p class="soft">These are the newest ${DENIALS_MAX}. Search to find older ones.</p>`}`)}
+          ${
+            refusals.length === DENIALS_MAX
+            && html`<p class="soft">These are the newest ${DENIALS_MAX}. Search to find older ones.</p>`
+          }`)
+        }
       <//>
     <//>`;
 }

@@ -3,10 +3,10 @@
 import { query, request } from "../../api/http.js";
 import { usePages } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
-import { SEARCH_MS, orPlainList, sortingOf } from "../../api/search.js";
+import { orPlainList, SEARCH_MS, sortingOf } from "../../api/search.js";
 import { Filters } from "../../ui/form.js";
-import { NONE, ago, disconnectReason, protocol } from "../../ui/format.js";
-import { Card, Page, clientLink, code } from "../../ui/parts.js";
+import { ago, disconnectReason, NONE, protocol } from "../../ui/format.js";
+import { Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 import { useBulkAction } from "./bulk.js";
@@ -18,13 +18,22 @@ const CHANGED_FIELD = {
   label: "Status changed",
   type: "select",
   options: [
-    ["", "At any time"], ["within-5", "In the last 5 min"], ["within-60", "In the last hour"], ["within-1440", "In the last day"],
-    ["before-10", "Over 10 min ago"], ["before-60", "Over an hour ago"], ["before-1440", "Over a day ago"], ["between", "Between…"],
+    ["", "At any time"],
+    ["within-5", "In the last 5 min"],
+    ["within-60", "In the last hour"],
+    ["within-1440", "In the last day"],
+    ["before-10", "Over 10 min ago"],
+    ["before-60", "Over an hour ago"],
+    ["before-1440", "Over a day ago"],
+    ["between", "Between…"],
   ],
 };
 
 /** @type {Field[]} */
-const RANGE_FIELDS = [{ name: "from", label: "From", type: "datetime-local" }, { name: "to", label: "To", type: "datetime-local" }];
+const RANGE_FIELDS = [
+  { name: "from", label: "From", type: "datetime-local" },
+  { name: "to", label: "To", type: "datetime-local" },
+];
 
 /** @type {(params: Values) => { since?: number, until?: number }} */
 function timeRange({ changed = "", from, to }) {
@@ -39,7 +48,12 @@ const fetchClients = (params, { sort, order }) => (after, limit, signal) => {
   const { since, until } = timeRange(params);
   const shared = { prefix, username, node, online, since, limit };
   const search = request(`search/clients${query({ ...shared, text, address, until, sort, order, after })}`, { signal });
-  return orPlainList(search.then(({ clients, ...page }) => ({ items: clients, ...page })), [text, address, until, params.sort], async () => {
+  return orPlainList(search.then(({ clients, ...page }) => ({ items: clients, ...page })), [
+    text,
+    address,
+    until,
+    params.sort,
+  ], async () => {
     const page = await request(`clients${query({ ...shared, cursor: after })}`, { signal });
     return { items: page.clients, next: page.cursor };
   });
@@ -47,8 +61,15 @@ const fetchClients = (params, { sort, order }) => (after, limit, signal) => {
 
 /** @param {Route} route */
 export function Clients({ params }) {
-  const sorting = sortingOf(params, "status", { "Client id": "client_id", Status: "status", Since: "since", User: "username", Address: "address" });
-  const [key, fetchSlice] = [JSON.stringify(params), fetchClients(params, sorting)];
+  const sorting = sortingOf(params, "status", {
+    "Client id": "client_id",
+    Status: "status",
+    Since: "since",
+    User: "username",
+    Address: "address",
+  });
+  const key = JSON.stringify(params);
+  const fetchSlice = fetchClients(params, sorting);
   const pages = usePages(key, fetchSlice, SEARCH_MS);
   const { column, toolbar } = useBulkAction(key, pages, fetchSlice, "client");
   const { data } = useQuery("nodes");
@@ -58,8 +79,20 @@ export function Clients({ params }) {
     { name: "prefix", label: "Id starts with", placeholder: "Case-sensitive" },
     { name: "username", label: "User", narrow: true },
     { name: "address", label: "Address", placeholder: "10.1.0.0/16" },
-    { name: "online", label: "Status", type: "select", narrow: true, options: [["", "All"], ["true", "Online"], ["false", "Offline"]] },
-    { name: "node", label: "Node", type: "select", narrow: true, options: [["", "All"], ...(data?.nodes.map(({ name }) => name) ?? [])] },
+    {
+      name: "online",
+      label: "Status",
+      type: "select",
+      narrow: true,
+      options: [["", "All"], ["true", "Online"], ["false", "Offline"]],
+    },
+    {
+      name: "node",
+      label: "Node",
+      type: "select",
+      narrow: true,
+      options: [["", "All"], ...(data?.nodes.map(({ name }) => name) ?? [])],
+    },
     CHANGED_FIELD,
     ...(params.changed === "between" ? RANGE_FIELDS : []),
   ];
@@ -67,26 +100,28 @@ export function Clients({ params }) {
     <${Page} title="Clients" intro="A client that was never accepted is listed under Rejections.">
       <${Card}>
         <${Filters} fields=${filters} params=${params} />
-        ${pagedTable(pages, {
-          label: "Clients",
-          noun: "client",
-          empty: "No clients match.",
-          key: (client) => client.client_id,
-          sorting,
-          toolbar,
-          columns: [
-            column,
-            ["Client id", (client) => clientLink(client.client_id)],
-            ["Status", (client) => statusBadge(pages.error ? null : client.online)],
-            ["Since", (client) => ago(client.since), "nowrap"],
-            ["Node", (client) => client.node ?? NONE],
-            ["User", (client) => client.username ?? NONE],
-            ["Address", (client) => code(client.address)],
-            ["Protocol", (client) => protocol(client.protocol_version), "nowrap"],
-            ["Last disconnect", ({ last_disconnect: last }) => (last ? disconnectReason(last.reason) : NONE)],
-            ["Actions", (client) => client.online && html`<${KickButton} id=${client.client_id} />`, "actions"],
-          ],
-        })}
+        ${
+          pagedTable(pages, {
+            label: "Clients",
+            noun: "client",
+            empty: "No clients match.",
+            key: (client) => client.client_id,
+            sorting,
+            toolbar,
+            columns: [
+              column,
+              ["Client id", (client) => clientLink(client.client_id)],
+              ["Status", (client) => statusBadge(pages.error ? null : client.online)],
+              ["Since", (client) => ago(client.since), "nowrap"],
+              ["Node", (client) => client.node ?? NONE],
+              ["User", (client) => client.username ?? NONE],
+              ["Address", (client) => code(client.address)],
+              ["Protocol", (client) => protocol(client.protocol_version), "nowrap"],
+              ["Last disconnect", ({ last_disconnect: last }) => (last ? disconnectReason(last.reason) : NONE)],
+              ["Actions", (client) => client.online && html`<${KickButton} id=${client.client_id} />`, "actions"],
+            ],
+          })
+        }
       <//>
     <//>`;
 }

@@ -5,7 +5,7 @@ import { useLog, useStream } from "../../api/streams.js";
 import { Fields } from "../../ui/fields.js";
 import { preciseTime } from "../../ui/format.js";
 import { payloadPreview } from "../../ui/message.js";
-import { Button, Card, Page, clientLink, code } from "../../ui/parts.js";
+import { Button, Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 import { logControls, streamStatus } from "../../ui/stream_status.js";
 import { table } from "../../ui/table.js";
@@ -14,7 +14,13 @@ import { table } from "../../ui/table.js";
 const FIELDS = [
   { name: "client_id", label: "Client id" },
   { name: "topic", label: "Topic filter", placeholder: "All topics" },
-  { name: "seconds", label: "Duration", type: "select", narrow: true, options: [["60", "1 min"], ["300", "5 min"], ["900", "15 min"], ["3600", "1 hour"]] },
+  {
+    name: "seconds",
+    label: "Duration",
+    type: "select",
+    narrow: true,
+    options: [["60", "1 min"], ["300", "5 min"], ["900", "15 min"], ["3600", "1 hour"]],
+  },
 ];
 
 export const PacketTracePage = () => html`
@@ -36,21 +42,34 @@ export function PacketTrace({ clientId }) {
   return html`
     <${Card} title="Live packets" id="trace" actions=${[streamStatus(status), logControls(log)]}>
       <form class="inline" onSubmit=${toggle}>
-        <${Fields} fields=${FIELDS.slice(clientId ? 1 : 0).map((field) => ({ ...field, disabled: running }))} values=${values} onChange=${setValues} />
-        <${Button} type="submit" kind="primary" needs="operator" disabled=${!values.client_id && !values.topic}>${running ? "Stop trace" : "Start trace"}<//>
+        <${Fields} fields=${
+          FIELDS.slice(clientId ? 1 : 0).map((field) => ({ ...field, disabled: running }))
+        } values=${values} onChange=${setValues} />
+        <${Button} type="submit" kind="primary" needs="operator" disabled=${!values.client_id && !values.topic}>${
+          running ? "Stop trace" : "Start trace"
+        }<//>
       </form>
-      ${table(log.entries, {
-        label: "Packets",
-        empty: running ? "Waiting for packets…" : "Start a trace to see packets as they are received and sent.",
-        key: (packet) => packet.serial,
-        columns: [
-          ["Time", (packet) => preciseTime(packet.at), "nowrap"],
-          ["Client id", (packet) => clientLink(packet.client_id)],
-          ["Node", (packet) => packet.node, "nowrap"],
-          ["Direction", (packet) => (packet.direction === "in" ? "From client" : "To client"), "nowrap"],
-          ["Packet", (packet) => html`<b>${packet.packet}</b>`, "nowrap"],
-          ["Details", (packet) => html`${code(packet.summary)}${packet.packet === "PUBLISH" && html`<div>${payloadPreview(packet)}</div>`}`, "wide"],
-        ],
-      })}
+      ${
+        table(log.entries, {
+          label: "Packets",
+          empty: running ? "Waiting for packets…" : "Start a trace to see packets as they are received and sent.",
+          key: (packet) => packet.serial,
+          columns: [
+            ["Time", (packet) => preciseTime(packet.at), "nowrap"],
+            ["Client id", (packet) => clientLink(packet.client_id)],
+            ["Node", (packet) => packet.node, "nowrap"],
+            ["Direction", (packet) => (packet.direction === "in" ? "From client" : "To client"), "nowrap"],
+            ["Packet", (packet) => html`<b>${packet.packet}</b>`, "nowrap"],
+            [
+              "Details",
+              (packet) =>
+                html`${code(packet.summary)}${
+                  packet.packet === "PUBLISH" && html`<div>${payloadPreview(packet)}</div>`
+                }`,
+              "wide",
+            ],
+          ],
+        })
+      }
     <//>`;
 }

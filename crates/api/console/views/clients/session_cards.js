@@ -3,9 +3,9 @@
 import { request, segment } from "../../api/http.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { QOS_FIELD } from "../../ui/fields.js";
-import { NONE, bytes, duration, number } from "../../ui/format.js";
-import { ViewMessageButton, payloadPreview } from "../../ui/message.js";
-import { Button, Card, Empty, badge, code, facts } from "../../ui/parts.js";
+import { bytes, duration, NONE, number } from "../../ui/format.js";
+import { payloadPreview, ViewMessageButton } from "../../ui/message.js";
+import { badge, Button, Card, code, Empty, facts } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { DeleteSessionButton, expiry } from "./sessions.js";
@@ -13,28 +13,44 @@ import { DeleteSessionButton, expiry } from "./sessions.js";
 /** @param {Api.ClientDetails} details */
 export function sessionCard({ client_id, session, queue, unavailable }) {
   if (!session) {
-    return html`<${Card} title="Session and queue" id="queue"><${Empty}>${unavailable.includes("session") ? "Unknown." : "No persistent session."}<//><//>`;
+    return html`<${Card} title="Session and queue" id="queue"><${Empty}>${
+      unavailable.includes("session") ? "Unknown." : "No persistent session."
+    }<//><//>`;
   }
   return html`
     <${Card} title="Session and queue" id="queue" actions=${html`<${DeleteSessionButton} id=${client_id} />`}>
-      ${facts([
-        ["Queued", `${number(session.queued_messages)} (${bytes(session.queued_bytes)})`],
-        ["Dropped", number(session.dropped_messages)],
-        ["Expires", session.connected && session.expiry_s < 2 ** 32 - 1 ? `${duration(session.expiry_s * 1000)} after a disconnect` : expiry(session)],
-      ])}
-      ${queue && queue.messages.length > 0 && html`
+      ${
+        facts([
+          ["Queued", `${number(session.queued_messages)} (${bytes(session.queued_bytes)})`],
+          ["Dropped", number(session.dropped_messages)],
+          [
+            "Expires",
+            session.connected && session.expiry_s < 2 ** 32 - 1
+              ? `${duration(session.expiry_s * 1000)} after a disconnect`
+              : expiry(session),
+          ],
+        ])
+      }
+      ${
+        queue && queue.messages.length > 0 && html`
         <div class="scroll">
-          ${table(queue.messages, {
-            label: "Queued messages",
-            empty: "",
-            columns: [
-              ["Topic", (message) => code(message.topic)],
-              ["Payload", (message) => payloadPreview(message)],
-              ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
-            ],
-          })}
+          ${
+            table(queue.messages, {
+              label: "Queued messages",
+              empty: "",
+              columns: [
+                ["Topic", (message) => code(message.topic)],
+                ["Payload", (message) => payloadPreview(message)],
+                ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
+              ],
+            })
+          }
         </div>
-        ${queue.total > queue.messages.length && html`<p class="soft">The oldest ${queue.messages.length} of ${number(queue.total)} messages.</p>`}`}
+        ${
+          queue.total > queue.messages.length
+          && html`<p class="soft">The oldest ${queue.messages.length} of ${number(queue.total)} messages.</p>`
+        }`
+      }
     <//>`;
 }
 
@@ -44,7 +60,11 @@ export function subscriptionsCard({ client_id, subscriptions, session, connectio
   const add = () => showForm({
     title: "Add a subscription",
     intro: "The client's own permissions and limits apply. It receives the matching retained messages.",
-    fields: [{ name: "filter", label: "Topic filter", required: true }, QOS_FIELD, { name: "where", label: "Condition", placeholder: "payload.temp > 30" }],
+    fields: [{ name: "filter", label: "Topic filter", required: true }, QOS_FIELD, {
+      name: "where",
+      label: "Condition",
+      placeholder: "payload.temp > 30",
+    }],
     initial: { qos: "1" },
     async submit({ filter, qos, where }) {
       await request(path, { method: "POST", body: { filter, qos: Number(qos), where: where || undefined } });
@@ -52,20 +72,35 @@ export function subscriptionsCard({ client_id, subscriptions, session, connectio
     },
   });
   return html`
-    <${Card} title="Subscriptions" id="subscriptions" actions=${(session || connection) && html`<${Button} needs="operator" onClick=${add}>Add subscription<//>`}>
-      ${table(subscriptions, {
-        label: "Subscriptions",
-        empty: unavailable.includes("subscriptions") ? "Unknown." : "No subscriptions.",
-        key: ({ filter }) => filter,
-        columns: [
-          ["Topic filter", ({ filter }) => code(filter)],
-          ["QoS", ({ qos }) => qos],
-          ["State", ({ suspended }) => (suspended ? html`${badge("bad", "Suspended")}<div>${suspended}</div>` : "Active")],
-          ["Condition", ({ where }) => code(where)],
-          ["Options", (one) => [one.no_local && "No local", one.retain_as_published && "Retain as published"].filter(Boolean).join(", ") || NONE],
-          ["Actions", ({ filter }) => html`
-            <${DeleteButton} needs="operator" path="${path}/${segment(filter)}" what="subscription ${filter}" effect="The client is not notified." />`, "actions"],
-        ],
-      })}
+    <${Card} title="Subscriptions" id="subscriptions" actions=${
+      (session || connection) && html`<${Button} needs="operator" onClick=${add}>Add subscription<//>`
+    }>
+      ${
+        table(subscriptions, {
+          label: "Subscriptions",
+          empty: unavailable.includes("subscriptions") ? "Unknown." : "No subscriptions.",
+          key: ({ filter }) => filter,
+          columns: [
+            ["Topic filter", ({ filter }) => code(filter)],
+            ["QoS", ({ qos }) => qos],
+            [
+              "State",
+              ({ suspended }) => (suspended ? html`${badge("bad", "Suspended")}<div>${suspended}</div>` : "Active"),
+            ],
+            ["Condition", ({ where }) => code(where)],
+            [
+              "Options",
+              (one) =>
+                [one.no_local && "No local", one.retain_as_published && "Retain as published"].filter(Boolean).join(
+                  ", ",
+                ) || NONE,
+            ],
+            ["Actions", ({ filter }) => html`
+            <${DeleteButton} needs="operator" path="${path}/${
+              segment(filter)
+            }" what="subscription ${filter}" effect="The client is not notified." />`, "actions"],
+          ],
+        })
+      }
     <//>`;
 }

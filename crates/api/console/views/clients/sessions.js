@@ -2,11 +2,11 @@
 
 import { query, request, segment } from "../../api/http.js";
 import { usePages } from "../../api/paging.js";
-import { SEARCH_MS, orPlainList, sortingOf } from "../../api/search.js";
+import { orPlainList, SEARCH_MS, sortingOf } from "../../api/search.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
-import { NONE, bytes, duration, number } from "../../ui/format.js";
-import { Card, Page, clientLink } from "../../ui/parts.js";
+import { bytes, duration, NONE, number } from "../../ui/format.js";
+import { Card, clientLink, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 import { useBulkAction } from "./bulk.js";
@@ -24,52 +24,67 @@ export const DeleteSessionButton = ({ id }) => html`
 /** @type {Field[]} */
 const FILTERS = [
   { name: "text", label: "Client id or user contains" },
-  { name: "connected", label: "Status", type: "select", narrow: true, options: [["", "All"], ["true", "Online"], ["false", "Offline"]] },
+  {
+    name: "connected",
+    label: "Status",
+    type: "select",
+    narrow: true,
+    options: [["", "All"], ["true", "Online"], ["false", "Offline"]],
+  },
 ];
 
 const SORT_KEYS = {
-  "Client id": "client_id", Subscriptions: "subscriptions", Queued: "queued_messages", "Queue size": "queued_bytes", Dropped: "dropped_messages", Expires: "expires",
+  "Client id": "client_id",
+  Subscriptions: "subscriptions",
+  Queued: "queued_messages",
+  "Queue size": "queued_bytes",
+  Dropped: "dropped_messages",
+  Expires: "expires",
 };
 
 /** @type {(page: Api.Sessions | Api.FoundSessions) => Slice<Api.Session>} */
 const toSlice = ({ sessions, ...page }) => ({ items: sessions, ...page });
 
 /** @type {(params: Values) => import("../../api/paging.js").Fetcher<Api.Session>} */
-const fetchSessions = ({ text, connected, sort, order }) => (after, limit, signal) => orPlainList(
-  request(`search/sessions${query({ text, connected, sort, order, after, limit })}`, { signal }).then(toSlice),
-  [text, connected, sort],
-  () => request(`sessions${query({ after, limit })}`, { signal }).then(toSlice),
-);
+const fetchSessions = ({ text, connected, sort, order }) => (after, limit, signal) =>
+  orPlainList(
+    request(`search/sessions${query({ text, connected, sort, order, after, limit })}`, { signal }).then(toSlice),
+    [text, connected, sort],
+    () => request(`sessions${query({ after, limit })}`, { signal }).then(toSlice),
+  );
 
 /** @param {Route} route */
 export function Sessions({ params }) {
-  const [key, fetchSlice] = [JSON.stringify(params), fetchSessions(params)];
+  const key = JSON.stringify(params);
+  const fetchSlice = fetchSessions(params);
   const pages = usePages(key, fetchSlice, SEARCH_MS);
   const { column, toolbar } = useBulkAction(key, pages, fetchSlice, "session");
   return html`
     <${Page} title="Sessions" intro="Persistent sessions keep subscriptions and queue messages while their client is offline.">
       <${Card}>
         <${Filters} fields=${FILTERS} params=${params} />
-        ${pagedTable(pages, {
-          label: "Sessions",
-          noun: "session",
-          empty: "No persistent sessions match.",
-          key: (session) => session.client_id,
-          sorting: sortingOf(params, "client_id", SORT_KEYS),
-          toolbar,
-          columns: [
-            column,
-            ["Client id", (session) => clientLink(session.client_id)],
-            ["Status", (session) => statusBadge(pages.error ? null : session.connected)],
-            ["User", (session) => session.username || NONE],
-            ["Subscriptions", (session) => number(session.subscriptions), "number"],
-            ["Queued", (session) => number(session.queued_messages), "number"],
-            ["Queue size", (session) => bytes(session.queued_bytes), "number"],
-            ["Dropped", (session) => number(session.dropped_messages), "number"],
-            ["Expires", expiry, "nowrap"],
-            ["Actions", (session) => html`<${DeleteSessionButton} id=${session.client_id} />`, "actions"],
-          ],
-        })}
+        ${
+          pagedTable(pages, {
+            label: "Sessions",
+            noun: "session",
+            empty: "No persistent sessions match.",
+            key: (session) => session.client_id,
+            sorting: sortingOf(params, "client_id", SORT_KEYS),
+            toolbar,
+            columns: [
+              column,
+              ["Client id", (session) => clientLink(session.client_id)],
+              ["Status", (session) => statusBadge(pages.error ? null : session.connected)],
+              ["User", (session) => session.username || NONE],
+              ["Subscriptions", (session) => number(session.subscriptions), "number"],
+              ["Queued", (session) => number(session.queued_messages), "number"],
+              ["Queue size", (session) => bytes(session.queued_bytes), "number"],
+              ["Dropped", (session) => number(session.dropped_messages), "number"],
+              ["Expires", expiry, "nowrap"],
+              ["Actions", (session) => html`<${DeleteSessionButton} id=${session.client_id} />`, "actions"],
+            ],
+          })
+        }
       <//>
     <//>`;
 }

@@ -2,11 +2,15 @@
 
 import { query, request, segment } from "../../api/http.js";
 import { showForm } from "../../ui/dialog.js";
-import { Button, badge } from "../../ui/parts.js";
+import { badge, Button } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 
 /** @type {Field} */
-export const DELETE_SESSION_FIELD = { name: "delete_session", label: "Also delete the session, with its subscriptions and queued messages", type: "checkbox" };
+export const DELETE_SESSION_FIELD = {
+  name: "delete_session",
+  label: "Also delete the session, with its subscriptions and queued messages",
+  type: "checkbox",
+};
 
 /** @param {boolean | null} online null if the cluster cannot confirm the status */
 export function statusBadge(online) {

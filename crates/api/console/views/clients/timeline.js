@@ -2,8 +2,8 @@
 
 import { query, request, segment } from "../../api/http.js";
 import { useLoad } from "../../api/polling.js";
-import { NONE, disconnectReason, duration, time } from "../../ui/format.js";
-import { Card, ErrorNotice, Segmented, code } from "../../ui/parts.js";
+import { disconnectReason, duration, NONE, time } from "../../ui/format.js";
+import { Card, code, ErrorNotice, Segmented } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
@@ -24,7 +24,9 @@ const CLOCK_TOLERANCE_MS = 1000;
  */
 async function loadHistory(id, spanMs, signal) {
   if (!(await request("history", { signal })).items[0]?.connections) return null;
-  return request(`clients/${segment(id)}/connections${query({ from: Date.now() - spanMs, limit: EVENTS_MAX })}`, { signal });
+  return request(`clients/${segment(id)}/connections${query({ from: Date.now() - spanMs, limit: EVENTS_MAX })}`, {
+    signal,
+  });
 }
 
 /** @param {{ id: string, recent: Api.RecentConnection[], online: boolean | null }} props */
@@ -34,7 +36,9 @@ export function Timeline({ id, recent, online }) {
   const { data: history, error } = useLoad(range, (signal) => loadHistory(id, spanMs, signal), HISTORY_INTERVAL_MS);
   const isRecent = (/** @type {Api.PresenceEventData} */ event) =>
     recent.some((one) => Math.abs(one.connected_at - (event.connected_at ?? 0)) < CLOCK_TOLERANCE_MS);
-  const older = (history?.events ?? []).filter((event) => event.disconnected_at && event.connected_at && !isRecent(event))
+  const older = (history?.events ?? []).filter((event) =>
+    event.disconnected_at && event.connected_at && !isRecent(event)
+  )
     .map((event) => /** @type {Api.RecentConnection} */ ({ ...event, address: event.peername }));
   const all = [...recent, ...older].sort((a, b) => b.connected_at - a.connected_at);
   const now = Date.now();
@@ -57,16 +61,24 @@ export function Timeline({ id, recent, online }) {
         ${history?.next && "Some connections in this range are not shown. "}
         ${history === null && "Turn on the connection history to keep more than the recent connections."}
       </p>
-      ${all.length > 0 && table(all.slice(0, ROWS_MAX), {
-        label: "Connections",
-        empty: "",
-        columns: [
-          ["Connected", (one) => time(one.connected_at), "nowrap"],
-          ["Duration", (one) => (one.disconnected_at || online ? duration((one.disconnected_at ?? now) - one.connected_at) : NONE), "nowrap"],
-          ["Node", (one) => one.node ?? NONE],
-          ["Address", (one) => code(one.address)],
-          ["End", (one) => (one.reason ? disconnectReason(one.reason) : online ? "Still connected" : "Unknown")],
-        ],
-      })}
+      ${
+        all.length > 0 && table(all.slice(0, ROWS_MAX), {
+          label: "Connections",
+          empty: "",
+          columns: [
+            ["Connected", (one) => time(one.connected_at), "nowrap"],
+            [
+              "Duration",
+              (
+                one,
+              ) => (one.disconnected_at || online ? duration((one.disconnected_at ?? now) - one.connected_at) : NONE),
+              "nowrap",
+            ],
+            ["Node", (one) => one.node ?? NONE],
+            ["Address", (one) => code(one.address)],
+            ["End", (one) => (one.reason ? disconnectReason(one.reason) : online ? "Still connected" : "Unknown")],
+          ],
+        })
+      }
     <//>`;
 }

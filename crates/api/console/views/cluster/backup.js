@@ -27,7 +27,9 @@ export function Backup() {
         </div>
         <${Notice} tone="warn">Keep the file secret. It is not encrypted, and holds password hashes, keys and messages.<//>
         <form class="stack" onSubmit=${form.submit}>
-          <${SubmitRow} ...${form} label="Download backup" needs="admin"><span role="status">${form.busy ? "Creating the backup…" : result}</span><//>
+          <${SubmitRow} ...${form} label="Download backup" needs="admin"><span role="status">${
+            form.busy ? "Creating the backup…" : result
+          }</span><//>
         </form>
       <//>
     <//>`;

@@ -2,7 +2,7 @@
 
 import { useQuery } from "../../api/polling.js";
 import { number } from "../../ui/format.js";
-import { Card, Page, badge, code, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { badge, Card, code, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { settingsLink } from "./settings.js";
@@ -29,21 +29,31 @@ function byListener(nodes) {
 
 export function Listeners() {
   return html`
-    <${Page} title="Listeners" intro="The addresses on which the nodes accept connections." actions=${settingsLink("listeners.")}>
+    <${Page} title="Listeners" intro="The addresses on which the nodes accept connections." actions=${
+      settingsLink("listeners.")
+    }>
       <${Card}>
-        ${whenLoaded(useQuery("node-status"), ({ nodes, unanswered }) => [unansweredNotice(unanswered), table(byListener(nodes), {
-          label: "Listeners",
-          empty: "No node responded.",
-          columns: [
-            ["Listener", ({ name }) => code(name)],
-            ["Purpose", ({ name }) => PURPOSES[name]],
-            ["Node", ({ node }) => node],
-            ["Address", ({ address }) => code(address)],
-            ["TLS", ({ tls }) => (tls ? "Yes" : "No")],
-            ["State", ({ accepting }) => (accepting ? badge("good", "Accepting") : badge("warn", "Closed"))],
-            ["Connections", ({ connections }) => number(connections), "number"],
-          ],
-        })])}
+        ${
+          whenLoaded(
+            useQuery("node-status"),
+            ({ nodes, unanswered }) => [
+              unansweredNotice(unanswered),
+              table(byListener(nodes), {
+                label: "Listeners",
+                empty: "No node responded.",
+                columns: [
+                  ["Listener", ({ name }) => code(name)],
+                  ["Purpose", ({ name }) => PURPOSES[name]],
+                  ["Node", ({ node }) => node],
+                  ["Address", ({ address }) => code(address)],
+                  ["TLS", ({ tls }) => (tls ? "Yes" : "No")],
+                  ["State", ({ accepting }) => (accepting ? badge("good", "Accepting") : badge("warn", "Closed"))],
+                  ["Connections", ({ connections }) => number(connections), "number"],
+                ],
+              }),
+            ],
+          )
+        }
       <//>
     <//>`;
 }

@@ -5,7 +5,7 @@ import { FAST_MS, useQuery } from "../../api/polling.js";
 import { href } from "../../router.js";
 import { showForm } from "../../ui/dialog.js";
 import { number, plural, rate } from "../../ui/format.js";
-import { Button, Card, Notice, Page, badge, code, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, code, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { NodeResources } from "./node_resources.js";
@@ -31,7 +31,10 @@ function drain({ name, draining }, online) {
       </ul>`,
     label: draining ? "Resume" : "Drain",
     danger: !draining,
-    submit: () => request(`nodes/${segment(name)}/drain`, { method: draining ? "DELETE" : "POST" }).then(() => `${draining ? "Resumed" : "Draining"} ${name}.`),
+    submit: () =>
+      request(`nodes/${segment(name)}/drain`, { method: draining ? "DELETE" : "POST" }).then(() =>
+        `${draining ? "Resumed" : "Draining"} ${name}.`
+      ),
   });
 }
 
@@ -45,7 +48,12 @@ function remove({ name }, { members, replicas }) {
       <ul>
         <li>Its clients are disconnected, its replicas move to the other nodes, and its process exits.</li>
         <li>This is permanent. The node can rejoin only with an empty data directory.</li>
-        ${others.length < replicas && html`<li><b>The cluster will have ${plural(others.length, "node")}, too few for ${replicas} replicas.</b></li>`}
+        ${
+          others.length < replicas
+          && html`<li><b>The cluster will have ${
+            plural(others.length, "node")
+          }, too few for ${replicas} replicas.</b></li>`
+        }
         ${down.length > 0 && html`<li><b>Down or drained: ${down.join(", ")}. Replica moves may have to wait.</b></li>`}
       </ul>`,
     fields: [{ name: "confirmation", label: `Type ${name} to confirm`, required: true }],
@@ -64,16 +72,24 @@ async function editLogLevel(node) {
   showForm({
     title: `Log level of ${node}`,
     intro: "Applies only to the node that serves this console, until it restarts.",
-    fields: [{ name: "directives", label: "Level or directives", required: true, hint: "For example: info,rollcall_raft=debug" }],
+    fields: [{
+      name: "directives",
+      label: "Level or directives",
+      required: true,
+      hint: "For example: info,rollcall_raft=debug",
+    }],
     initial: await request("log-level"),
-    submit: ({ directives }) => request("log-level", { method: "PUT", body: { directives } }).then(() => "Changed the log level."),
+    submit: ({ directives }) =>
+      request("log-level", { method: "PUT", body: { directives } }).then(() => "Changed the log level."),
   });
 }
 
 export function Nodes() {
   const loaded = useQuery("cluster", FAST_MS);
   const stats = useQuery(`stats${query({ since: Number.MAX_SAFE_INTEGER })}`, FAST_MS);
-  const load = (/** @type {Api.Node} */ { name }) => (stats.error ? undefined : stats.data?.nodes.find(({ node }) => node === name));
+  const load = (
+    /** @type {Api.Node} */ { name },
+  ) => (stats.error ? undefined : stats.data?.nodes.find(({ node }) => node === name));
   const here = loaded.data?.node;
   const latest = useQuery("rebalance", FAST_MS);
   const rebalance = latest.error ? undefined : latest.data?.rebalance;
@@ -82,28 +98,41 @@ export function Nodes() {
     <${Button} needs="operator" onClick=${() => editLogLevel(here)}>Log level<//>`;
   return html`
     <${Page} title="Nodes" intro=${here && `This console is served by ${here}.`} actions=${actions}>
-      ${whenLoaded(loaded, (cluster) => html`
+      ${
+        whenLoaded(loaded, (cluster) => html`
         ${cluster.missing_quorum && html`<${Notice} tone="bad">The cluster has ${cluster.missing_quorum}.<//>`}
         ${rebalance && html`<${RebalanceProgress} rebalance=${rebalance} />`}
         <${Card}>
-          ${table(cluster.members, {
-            label: "Nodes",
-            empty: "The cluster has not formed yet.",
-            key: ({ id }) => id,
-            columns: [
-              ["Node", ({ name }) => html`<a href=${href("clients", "", { node: name })}>${name}</a>`],
-              ["State", state],
-              ["Address", ({ mesh, zone }) => html`${code(mesh)}${zone && html`<div class="soft">Zone ${zone}</div>`}`],
-              ["Clients", (node) => number(load(node)?.online), "number"],
-              ["Received / s", (node) => rate(load(node)?.received_per_second), "number"],
-              ["Sent / s", (node) => rate(load(node)?.sent_per_second), "number"],
-              ["Partitions", ({ partitions }) => partitions, "number"],
-              ["Actions", (node) => !node.leaving && html`
-                <${Button} needs="operator" aria-label="${node.draining ? "Resume" : "Drain"} ${node.name}" onClick=${() => drain(node, load(node)?.online)}>${node.draining ? "Resume" : "Drain"}<//>
-                <${Button} needs="operator" kind="risky" aria-label="Remove ${node.name}" onClick=${() => remove(node, cluster)}>Remove<//>`, "actions"],
-            ],
-          })}
-        <//>`)}
+          ${
+            table(cluster.members, {
+              label: "Nodes",
+              empty: "The cluster has not formed yet.",
+              key: ({ id }) => id,
+              columns: [
+                ["Node", ({ name }) => html`<a href=${href("clients", "", { node: name })}>${name}</a>`],
+                ["State", state],
+                [
+                  "Address",
+                  ({ mesh, zone }) => html`${code(mesh)}${zone && html`<div class="soft">Zone ${zone}</div>`}`,
+                ],
+                ["Clients", (node) => number(load(node)?.online), "number"],
+                ["Received / s", (node) => rate(load(node)?.received_per_second), "number"],
+                ["Sent / s", (node) => rate(load(node)?.sent_per_second), "number"],
+                ["Partitions", ({ partitions }) => partitions, "number"],
+                ["Actions", (node) =>
+                  !node.leaving && html`
+                <${Button} needs="operator" aria-label="${
+                  node.draining ? "Resume" : "Drain"
+                } ${node.name}" onClick=${() => drain(node, load(node)?.online)}>${
+                  node.draining ? "Resume" : "Drain"
+                }<//>
+                <${Button} needs="operator" kind="risky" aria-label="Remove ${node.name}" onClick=${() =>
+                  remove(node, cluster)}>Remove<//>`, "actions"],
+              ],
+            })
+          }
+        <//>`)
+      }
       <${NodeResources} />
     <//>`;
 }

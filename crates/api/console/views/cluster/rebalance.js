@@ -18,15 +18,23 @@ const HEADLINES = {
 function start() {
   showForm({
     title: "Rebalance the connections?",
-    intro: "The fuller nodes disconnect clients until the nodes are even. Each client is disconnected at most once, and its will is published.",
+    intro:
+      "The fuller nodes disconnect clients until the nodes are even. Each client is disconnected at most once, and its will is published.",
     fields: [
       { name: "rate", label: "Disconnects per second", type: "number", min: 1, max: 1000, required: true },
-      { name: "include_clean_sessions", label: "Include subscribers with clean sessions", type: "checkbox", hint: "They miss the messages that are published while they reconnect." },
+      {
+        name: "include_clean_sessions",
+        label: "Include subscribers with clean sessions",
+        type: "checkbox",
+        hint: "They miss the messages that are published while they reconnect.",
+      },
     ],
     initial: { rate: "100", include_clean_sessions: false },
     label: "Rebalance",
     submit: ({ rate, include_clean_sessions }) =>
-      request("rebalance", { method: "POST", body: { rate: Number(rate), include_clean_sessions } }).then(() => "Started the rebalance."),
+      request("rebalance", { method: "POST", body: { rate: Number(rate), include_clean_sessions } }).then(() =>
+        "Started the rebalance."
+      ),
   });
 }
 
@@ -43,11 +51,17 @@ function cancel() {
 /** @param {{ rebalance?: Api.Rebalance | null }} props */
 export function RebalanceButton({ rebalance }) {
   const running = rebalance?.state === "running";
-  return html`<${Button} needs="operator" onClick=${running ? cancel : start}>${running ? "Stop rebalance" : "Rebalance"}<//>`;
+  return html`<${Button} needs="operator" onClick=${running ? cancel : start}>${
+    running ? "Stop rebalance" : "Rebalance"
+  }<//>`;
 }
 
 /** @param {{ rebalance: Api.Rebalance }} props */
 export function RebalanceProgress({ rebalance: { state, reason, rate, disconnected, reconnected } }) {
-  const counts = `${plural(disconnected, "client")} disconnected at up to ${number(rate)} per second, ${number(reconnected)} reconnected.`;
-  return html`<${Notice} tone=${state === "incomplete" ? "warn" : "plain"}>${HEADLINES[state]}${reason && `: ${reason}`}. ${counts}<//>`;
+  const counts = `${plural(disconnected, "client")} disconnected at up to ${number(rate)} per second, ${
+    number(reconnected)
+  } reconnected.`;
+  return html`<${Notice} tone=${state === "incomplete" ? "warn" : "plain"}>${HEADLINES[state]}${
+    reason && `: ${reason}`
+  }. ${counts}<//>`;
 }

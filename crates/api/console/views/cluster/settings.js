@@ -5,18 +5,23 @@ import { ONCE, useQuery } from "../../api/polling.js";
 import { can } from "../../api/session.js";
 import { href } from "../../router.js";
 import { Filters } from "../../ui/form.js";
-import { Card, Notice, Page, code, whenLoaded } from "../../ui/parts.js";
+import { Card, code, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
 /** @type {(search: string) => Html} */
-export const settingsLink = (search) => can("admin") && html`<a class="button" href=${href("settings", "", { search })}>Settings</a>`;
+export const settingsLink = (search) =>
+  can("admin") && html`<a class="button" href=${href("settings", "", { search })}>Settings</a>`;
 
 /** @param {Route} route */
 export function Settings({ params }) {
   return html`
     <${Page} title="Settings" intro="The configuration with which a node was started, without secrets. To change it, edit the file or the environment and restart the node.">
-      ${can("admin") ? html`<${SettingList} params=${params} />` : html`<${Notice}>Reading the settings requires the role admin.<//>`}
+      ${
+        can("admin")
+          ? html`<${SettingList} params=${params} />`
+          : html`<${Notice}>Reading the settings requires the role admin.<//>`
+      }
     <//>`;
 }
 
@@ -26,23 +31,45 @@ function SettingList({ params }) {
   const loaded = useQuery(`settings${query({ node: params.node })}`, ONCE);
   const search = (params.search ?? "").toLowerCase();
   const matches = (/** @type {Api.NodeSetting} */ { key, value, origin, description }) =>
-    search ? `${key} ${value ?? ""} ${description}`.toLowerCase().includes(search) : params.show === "all" || origin !== "default";
+    search
+      ? `${key} ${value ?? ""} ${description}`.toLowerCase().includes(search)
+      : params.show === "all" || origin !== "default";
   const fields = [
     { name: "search", label: "Search all settings" },
-    { name: "node", label: "Node", type: "select", options: [["", "This node"], ...(cluster?.members ?? []).map(({ name }) => [name, name])] },
-    ...(search ? [] : [{ name: "show", label: "Show", type: "select", options: [["", "Configured"], ["all", "All, with defaults"]] }]),
+    {
+      name: "node",
+      label: "Node",
+      type: "select",
+      options: [["", "This node"], ...(cluster?.members ?? []).map(({ name }) => [name, name])],
+    },
+    ...(search
+      ? []
+      : [{
+        name: "show",
+        label: "Show",
+        type: "select",
+        options: [["", "Configured"], ["all", "All, with defaults"]],
+      }]),
   ];
   return html`
     <${Card}>
       <${Filters} fields=${fields} params=${params} />
-      ${whenLoaded(loaded, ({ node, settings }) => table(settings.filter(matches), {
-        label: `Settings of ${node}`,
-        empty: search ? "No setting matches." : "Every setting has its default.",
-        columns: [
-          ["Key", ({ key, description }) => html`${code(key)}<div class="soft">${description.replaceAll("`", "")}</div>`, "wide"],
-          ["Value", ({ value }) => code(value)],
-          ["Set by", ({ origin }) => (origin === "default" ? html`<span class="soft">Default</span>` : html`<span title=${origin}>${origin.split("/").at(-1)}</span>`), "nowrap"],
-        ],
-      }))}
+      ${
+        whenLoaded(loaded, ({ node, settings }) => table(settings.filter(matches), {
+          label: `Settings of ${node}`,
+          empty: search ? "No setting matches." : "Every setting has its default.",
+          columns: [
+            [
+              "Key",
+              ({ key, description }) => html`${code(key)}<div class="soft">${description.replaceAll("`", "")}</div>`,
+              "wide",
+            ],
+            ["Value", ({ value }) => code(value)],
+            ["Set by", ({ origin }) => (origin === "default"
+              ? html`<span class="soft">Default</span>`
+              : html`<span title=${origin}>${origin.split("/").at(-1)}</span>`), "nowrap"],
+          ],
+        }))
+      }
     <//>`;
 }

@@ -4,11 +4,11 @@ import { useList } from "../../api/paging.js";
 import { useQuery } from "../../api/polling.js";
 import { Filters } from "../../ui/form.js";
 import { ago, time, words } from "../../ui/format.js";
-import { Button, Card, Empty, Page, badge, clientLink, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, clientLink, Empty, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
 import { fleetLink } from "./list.js";
-import { Mutes, mute } from "./mutes.js";
+import { mute, Mutes } from "./mutes.js";
 import { editAlertRule } from "./rule_form.js";
 
 /** @type {import("../../ui/table.js").Column<Api.Alert>[]} */
@@ -20,7 +20,9 @@ const COLUMNS = [
   ["Began", ({ since }) => ago(since), "nowrap"],
   ["Raised", ({ raised_at }) => time(raised_at), "nowrap"],
   ["Actions", (alert) => html`
-    <${Button} needs="operator" disabled=${alert.muted} aria-label="Mute ${alert.rule} for ${alert.client_id ?? alert.fleet}" onClick=${() => mute(alert)}>Mute<//>`, "actions"],
+    <${Button} needs="operator" disabled=${alert.muted} aria-label="Mute ${alert.rule} for ${
+      alert.client_id ?? alert.fleet
+    }" onClick=${() => mute(alert)}>Mute<//>`, "actions"],
 ];
 
 /**
@@ -28,7 +30,12 @@ const COLUMNS = [
  * @returns {import("../../ui/table.js").Table<Api.Alert>}
  */
 export function alertTable(omitted) {
-  return { label: "Open alerts", empty: "No open alerts.", key: ({ id }) => id, columns: COLUMNS.filter(([title]) => title !== omitted) };
+  return {
+    label: "Open alerts",
+    empty: "No open alerts.",
+    key: ({ id }) => id,
+    columns: COLUMNS.filter(([title]) => title !== omitted),
+  };
 }
 
 /** @param {Route} route */
@@ -38,12 +45,21 @@ export function Alerts({ params }) {
   const fleets = [...new Set([params.fleet, ...rules.map((one) => one.fleet)])].filter(Boolean).sort();
   // The rule that was chosen may belong to the previously chosen fleet.
   const rule = rules.length === 0 || ofFleet.includes(params.rule) ? params.rule : undefined;
-  const pages = useList("alerts", { field: "alerts", cursor: "cursor", params: { fleet: params.fleet, rule, muted: params.muted } });
+  const pages = useList("alerts", {
+    field: "alerts",
+    cursor: "cursor",
+    params: { fleet: params.fleet, rule, muted: params.muted },
+  });
   /** @type {Field[]} */
   const fields = [
     { name: "fleet", label: "Fleet", type: "select", options: [["", "All"], ...fleets] },
     { name: "rule", label: "Rule", type: "select", options: [["", "All"], ...ofFleet] },
-    { name: "muted", label: "Muted", type: "select", options: [["", "Include"], ["false", "Hide"], ["true", "Only muted"]] },
+    {
+      name: "muted",
+      label: "Muted",
+      type: "select",
+      options: [["", "Include"], ["false", "Hide"], ["true", "Only muted"]],
+    },
   ];
   return html`
     <${Page} title="Alerts" intro="The open alerts about devices. Their rules are on each fleet's page."
@@ -64,9 +80,14 @@ export function ClientFleets({ loaded }) {
   if (!loaded.data?.fleets.length && !loaded.data?.retired) return null;
   return html`
     <${Card} title="Fleets and alerts" id="fleets">
-      ${whenLoaded(loaded, ({ fleets, alerts, retired }) => retired
-        ? html`<${Empty}>This device is retired. It returns to its fleets when it connects.<//>`
-        : html`<div class="row"><span class="soft">Member of</span><span>${fleets.map((name, index) => [index > 0 && ", ", fleetLink(name)])}</span>
-          </div>${table(alerts, alertTable("Device"))}`)}
+      ${
+        whenLoaded(loaded, ({ fleets, alerts, retired }) =>
+          retired
+            ? html`<${Empty}>This device is retired. It returns to its fleets when it connects.<//>`
+            : html`<div class="row"><span class="soft">Member of</span><span>${
+              fleets.map((name, index) => [index > 0 && ", ", fleetLink(name)])
+            }</span>
+          </div>${table(alerts, alertTable("Device"))}`)
+      }
     <//>`;
 }

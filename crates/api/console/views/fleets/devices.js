@@ -4,8 +4,8 @@ import { open, query, request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
 import { showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
-import { NONE, ago, disconnectReason, number, plural, words } from "../../ui/format.js";
-import { Button, Card, Notice, badge, clientLink } from "../../ui/parts.js";
+import { ago, disconnectReason, NONE, number, plural, words } from "../../ui/format.js";
+import { badge, Button, Card, clientLink, Notice } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 import { durationField, parseSeconds } from "./duration_field.js";
@@ -14,27 +14,51 @@ import { durationField, parseSeconds } from "./duration_field.js";
 const LIST_INTERVAL_MS = 10_000;
 /** Retiring a large part of a fleet takes many log entries. */
 const RETIRE_TIMEOUT_MS = 300_000;
-const RETIRE_EFFECT = "A retired device leaves all its fleets, and its alerts are cleared. It returns when it connects again.";
+const RETIRE_EFFECT =
+  "A retired device leaves all its fleets, and its alerts are cleared. It returns when it connects again.";
 
 /** @type {Field[]} */
 const FILTERS = [
-  { name: "show", label: "Show", type: "select", options: [
-    ["", "Longest offline"], ["flapping", "Most disconnects"], ["never_connected", "Never connected"], ["online", "Online"], ["all", "All"],
-  ] },
+  {
+    name: "show",
+    label: "Show",
+    type: "select",
+    options: [
+      ["", "Longest offline"],
+      ["flapping", "Most disconnects"],
+      ["never_connected", "Never connected"],
+      ["online", "Online"],
+      ["all", "All"],
+    ],
+  },
   { name: "search", label: "Client id contains" },
 ];
 
 /** @type {Field} */
-const OFFLINE_FOR_FIELD = { name: "offline_for_s", label: "Offline for at least", type: "select", options: [
-  ["", "Any time"], ["600", "10 min"], ["3600", "1 hour"], ["86400", "1 day"], ["604800", "7 days"], ["2592000", "30 days"],
-] };
+const OFFLINE_FOR_FIELD = {
+  name: "offline_for_s",
+  label: "Offline for at least",
+  type: "select",
+  options: [
+    ["", "Any time"],
+    ["600", "10 min"],
+    ["3600", "1 hour"],
+    ["86400", "1 day"],
+    ["604800", "7 days"],
+    ["2592000", "30 days"],
+  ],
+};
 
 /**
  * @param {string} fleet
  * @param {Api.GivenRetirement} body
  */
 async function retire(fleet, body) {
-  const response = await open(`fleets/${segment(fleet)}/retire`, { method: "POST", body, signal: AbortSignal.timeout(RETIRE_TIMEOUT_MS) });
+  const response = await open(`fleets/${segment(fleet)}/retire`, {
+    method: "POST",
+    body,
+    signal: AbortSignal.timeout(RETIRE_TIMEOUT_MS),
+  });
   /** @type {Api.RetiredDevices} */
   const { retired } = await response.json();
   return `Retired ${plural(retired, "device")}.`;
@@ -42,7 +66,13 @@ async function retire(fleet, body) {
 
 /** @type {(fleet: string, id: string) => void} */
 const retireOne = (fleet, id) =>
-  showForm({ title: `Retire ${id}?`, intro: RETIRE_EFFECT, label: "Retire", danger: true, submit: () => retire(fleet, { client_ids: [id] }) });
+  showForm({
+    title: `Retire ${id}?`,
+    intro: RETIRE_EFFECT,
+    label: "Retire",
+    danger: true,
+    submit: () => retire(fleet, { client_ids: [id] }),
+  });
 
 /** @param {string} fleet */
 function retireOffline(fleet) {
@@ -54,7 +84,9 @@ function retireOffline(fleet) {
     fields: [durationField("period", "Offline for at least")],
     initial: { period: "30d" },
     async review({ period }) {
-      const { total } = await request(`fleets/${segment(fleet)}/devices${query({ offline_for_s: parseSeconds(period), limit: 1 })}`);
+      const { total } = await request(
+        `fleets/${segment(fleet)}/devices${query({ offline_for_s: parseSeconds(period), limit: 1 })}`,
+      );
       return html`<${Notice} tone="warn">This currently selects ${plural(total, "device")}.<//>`;
     },
     submit: ({ period }) => retire(fleet, { offline_for_s: parseSeconds(period) }),
@@ -67,27 +99,35 @@ export function FleetDevices({ fleet, params }) {
   const state = show === "flapping" || show === "all" ? undefined : show;
   const offline_for_s = show === "offline" ? params.offline_for_s : undefined;
   const pages = useList(`fleets/${segment(fleet)}/${show === "flapping" ? "flapping" : "devices"}`, {
-    field: "devices", cursor: "cursor", params: { state, search, offline_for_s }, intervalMs: LIST_INTERVAL_MS,
+    field: "devices",
+    cursor: "cursor",
+    params: { state, search, offline_for_s },
+    intervalMs: LIST_INTERVAL_MS,
   });
   return html`
-    <${Card} title="Devices" id="devices" actions=${html`<${Button} needs="operator" onClick=${() => retireOffline(fleet)}>Retire offline devices<//>`}>
+    <${Card} title="Devices" id="devices" actions=${html`<${Button} needs="operator" onClick=${() =>
+      retireOffline(fleet)}>Retire offline devices<//>`}>
       <${Filters} fields=${show === "offline" ? [...FILTERS, OFFLINE_FOR_FIELD] : FILTERS} params=${params} />
-      ${pagedTable(pages, {
-        label: "Devices",
-        noun: "device",
-        empty: show === "offline" && !search && !offline_for_s ? "No device is offline." : "No device matches.",
-        key: ({ client_id }) => client_id,
-        columns: [
-          ["Client id", ({ client_id }) => clientLink(client_id)],
-          ["Status", (device) => badge(device.state === "online" ? "good" : "plain", words(device.state)), "nowrap"],
-          ["Since", ({ since }) => ago(since), "nowrap"],
-          ["Reason", ({ reason }) => (reason ? disconnectReason(reason) : NONE)],
-          ["Disconnects, last hour", ({ disconnects }) => number(disconnects), "number"],
-          ["Alerts", ({ alerts }) => number(alerts), "number"],
-          ["Actions", (device) => html`
-            <${Button} needs="operator" kind="risky" disabled=${device.state === "online"} aria-label="Retire ${device.client_id}"
+      ${
+        pagedTable(pages, {
+          label: "Devices",
+          noun: "device",
+          empty: show === "offline" && !search && !offline_for_s ? "No device is offline." : "No device matches.",
+          key: ({ client_id }) => client_id,
+          columns: [
+            ["Client id", ({ client_id }) => clientLink(client_id)],
+            ["Status", (device) => badge(device.state === "online" ? "good" : "plain", words(device.state)), "nowrap"],
+            ["Since", ({ since }) => ago(since), "nowrap"],
+            ["Reason", ({ reason }) => (reason ? disconnectReason(reason) : NONE)],
+            ["Disconnects, last hour", ({ disconnects }) => number(disconnects), "number"],
+            ["Alerts", ({ alerts }) => number(alerts), "number"],
+            ["Actions", (device) => html`
+            <${Button} needs="operator" kind="risky" disabled=${
+              device.state === "online"
+            } aria-label="Retire ${device.client_id}"
               onClick=${() => retireOne(fleet, device.client_id)}>Retire<//>`, "actions"],
-        ],
-      })}
+          ],
+        })
+      }
     <//>`;
 }

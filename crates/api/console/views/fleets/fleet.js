@@ -3,11 +3,11 @@
 import { query, request, segment } from "../../api/http.js";
 import { FAST_MS, useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
-import { Chart, TimeRange, rangeSeconds } from "../../ui/chart.js";
+import { Chart, rangeSeconds, TimeRange } from "../../ui/chart.js";
 import { showForm } from "../../ui/dialog.js";
 import { DeletionFindings } from "../../ui/findings.js";
 import { number, plural } from "../../ui/format.js";
-import { Button, Card, ErrorNotice, Notice, Page, code, figures, whenLoaded } from "../../ui/parts.js";
+import { Button, Card, code, ErrorNotice, figures, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { warningNotices } from "../integration/warnings.js";
@@ -29,15 +29,23 @@ function remove(name) {
     navigate(href("fleets"));
     return `Deleted fleet ${name}.`;
   };
-  const intro = "Its devices stay connected. Those that have been offline for a long time are forgotten, unless another fleet has them.";
+  const intro =
+    "Its devices stay connected. Those that have been offline for a long time are forgotten, unless another fleet has them.";
   const footer = () => html`<${DeletionFindings} path="fleets/${segment(name)}" />`;
   showForm({ title: `Delete fleet ${name}?`, intro, footer, label: "Delete", danger: true, submit });
 }
 
 /** @param {Api.Fleet} fleet */
 function summary(fleet) {
-  const parts = Object.entries({ "Client ids": fleet.client_ids ?? [], Users: fleet.usernames ?? [], Properties: propertyLines(fleet) });
-  return [parts.map(([label, values]) => values.length > 0 && [`${label}: `, code(values.join(", ")), ". "]), fleet.remark];
+  const parts = Object.entries({
+    "Client ids": fleet.client_ids ?? [],
+    Users: fleet.usernames ?? [],
+    Properties: propertyLines(fleet),
+  });
+  return [
+    parts.map(([label, values]) => values.length > 0 && [`${label}: `, code(values.join(", ")), ". "]),
+    fleet.remark,
+  ];
 }
 
 /** @param {Route} route */
@@ -48,9 +56,13 @@ export function Fleet({ name, params }) {
     <${Button} needs="admin" onClick=${() => editFleet(name)}>Edit fleet<//>
     <${Button} needs="admin" kind="risky" onClick=${() => remove(name)}>Delete fleet<//>`;
   let content = html`<${Details} name=${name} params=${params} counts=${counts} />`;
-  if (params.only === "devices") content = html`${countFigures(name, counts)}<${FleetDevices} fleet=${name} params=${params} />`;
+  if (params.only === "devices") {
+    content = html`${countFigures(name, counts)}<${FleetDevices} fleet=${name} params=${params} />`;
+  }
   if (counts.error?.code === "unknown_fleet") content = html`<${ErrorNotice} error=${counts.error} />`;
-  if (counts.error?.code === "fleet_not_ready") content = html`<${Notice}>The devices of this fleet are being counted.<//>`;
+  if (counts.error?.code === "fleet_not_ready") {
+    content = html`<${Notice}>The devices of this fleet are being counted.<//>`;
+  }
   const parent = params.only === "devices" ? [`fleets/${segment(name)}`, "Fleet overview"] : ["fleets", "Fleets"];
   return html`
     <${Page} title=${name} parent=${parent} intro=${fleet && summary(fleet)} actions=${actions}>
@@ -86,15 +98,19 @@ function Details({ name, params, counts }) {
   return html`
     ${countFigures(name, counts)}
     <div class="row"><${TimeRange} params=${params} /></div>
-    ${whenLoaded(history, ({ history: points, interval_ms }) => {
-      const axis = { points, intervalMs: interval_ms, spanMs: rangeSeconds(params) * 1000 };
-      return html`
+    ${
+      whenLoaded(history, ({ history: points, interval_ms }) => {
+        const axis = { points, intervalMs: interval_ms, spanMs: rangeSeconds(params) * 1000 };
+        return html`
         <div class="columns">
           <${Chart} title="Online share" series=${[["online_percent", "Online"]]} max=${100} unit="%" ...${axis} />
           <${Chart} title="Offline devices" series=${[["offline", "Offline"]]} ...${axis} />
         </div>`;
-    })}
-    <${Card} title="Open alerts" id="alerts" actions=${total > ALERTS_SHOWN && html`<a class="button" href=${allAlerts}>Show all ${plural(total, "alert")}</a>`}>
+      })
+    }
+    <${Card} title="Open alerts" id="alerts" actions=${
+      total > ALERTS_SHOWN && html`<a class="button" href=${allAlerts}>Show all ${plural(total, "alert")}</a>`
+    }>
       ${whenLoaded(alerts, (page) => table(page.alerts, alertTable("Fleet")))}
     <//>
     <${AlertRules} fleet=${name} totals=${alerts.error ? undefined : alerts.data?.rules} />

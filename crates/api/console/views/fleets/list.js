@@ -3,7 +3,7 @@
 import { useQuery } from "../../api/polling.js";
 import { href } from "../../router.js";
 import { NONE, number } from "../../ui/format.js";
-import { Button, Card, Meter, Notice, Page, badge, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, Meter, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { editFleet } from "./fleet_form.js";
@@ -18,7 +18,11 @@ export const onlineShare = ({ online_percent }) => (typeof online_percent === "n
 
 /** @type {(open: number, muted: number) => Html} */
 export const alertBadges = (open, muted) =>
-  open === 0 ? "None" : html`<div class="row">${open > muted && badge("bad", `${number(open - muted)} open`)}${muted > 0 && badge("plain", `${number(muted)} muted`)}</div>`;
+  open === 0
+    ? "None"
+    : html`<div class="row">${open > muted && badge("bad", `${number(open - muted)} open`)}${
+      muted > 0 && badge("plain", `${number(muted)} muted`)
+    }</div>`;
 
 /** @type {(fleets: Api.FleetCounts[], empty: string) => Html} */
 const fleetTable = (fleets, empty) => table(fleets, {
@@ -27,7 +31,13 @@ const fleetTable = (fleets, empty) => table(fleets, {
   key: ({ fleet }) => fleet,
   columns: [
     ["Fleet", ({ fleet }) => fleetLink(fleet)],
-    ["Online share", (counts) => html`<div>${onlineShare(counts)}</div><${Meter} label="Online share of ${counts.fleet}" value=${counts.online_percent ?? 0} max=${100} />`],
+    [
+      "Online share",
+      (counts) =>
+        html`<div>${onlineShare(counts)}</div><${Meter} label="Online share of ${counts.fleet}" value=${
+          counts.online_percent ?? 0
+        } max=${100} />`,
+    ],
     ["Devices", ({ devices }) => number(devices), "number"],
     ["Online", ({ online }) => number(online), "number"],
     ["Offline", ({ offline }) => number(offline), "number"],
@@ -38,7 +48,8 @@ const fleetTable = (fleets, empty) => table(fleets, {
 
 /** @type {(one: Api.FleetCounts, other: Api.FleetCounts) => number} */
 const worstFirst = (one, other) =>
-  other.alerts - other.muted_alerts - (one.alerts - one.muted_alerts) || (one.online_percent ?? 100) - (other.online_percent ?? 100);
+  other.alerts - other.muted_alerts - (one.alerts - one.muted_alerts)
+  || (one.online_percent ?? 100) - (other.online_percent ?? 100);
 
 /** Shows nothing in a cluster without fleets. */
 export function WorstFleets() {
@@ -58,10 +69,12 @@ export function Fleets() {
   return html`
     <${Page} title="Fleets" intro="A fleet is a named set of devices, with exact counts and its own alerts." actions=${create}>
       <${Card}>
-        ${whenLoaded(loaded, ({ fleets, not_ready }) => [
-          not_ready.map((name) => html`<${Notice}>The devices of ${fleetLink(name)} are being counted.<//>`),
-          fleetTable(fleets, not_ready.length ? "No other fleets." : "No fleets yet."),
-        ])}
+        ${
+          whenLoaded(loaded, ({ fleets, not_ready }) => [
+            not_ready.map((name) => html`<${Notice}>The devices of ${fleetLink(name)} are being counted.<//>`),
+            fleetTable(fleets, not_ready.length ? "No other fleets." : "No fleets yet."),
+          ])
+        }
       <//>
     <//>`;
 }

@@ -18,13 +18,24 @@ const KINDS = [
 ];
 
 /** @type {Field} */
-const GROUP_FIELD = { name: "group", label: "Group the events", type: "checkbox", hint: "One event when the first device alerts, and one when the last recovers." };
+const GROUP_FIELD = {
+  name: "group",
+  label: "Group the events",
+  type: "checkbox",
+  hint: "One event when the first device alerts, and one when the last recovers.",
+};
 
 /** @type {(kind: string) => Field[]} */
 function thresholdFields(kind) {
-  if (kind === "online_share") return [{ name: "below_percent", label: "Below (percent)", required: true }, durationField("period", "For")];
+  if (kind === "online_share") {
+    return [{ name: "below_percent", label: "Below (percent)", required: true }, durationField("period", "For")];
+  }
   if (kind !== "flapping") return [durationField("period", "For"), GROUP_FIELD];
-  return [{ name: "disconnects", label: "Disconnects", type: "number", min: 2, max: 100, required: true }, durationField("period", "Within"), GROUP_FIELD];
+  return [
+    { name: "disconnects", label: "Disconnects", type: "number", min: 2, max: 100, required: true },
+    durationField("period", "Within"),
+    GROUP_FIELD,
+  ];
 }
 
 /** @type {(values: Values) => Partial<Api.AlertRule>} */
@@ -39,12 +50,26 @@ function thresholds({ kind, period, disconnects, below_percent, group }) {
 /** @type {Field[]} */
 const NEW_FLEET_FIELDS = [
   { name: "new_fleet", label: "Name of the fleet", required: true },
-  { name: "client_ids", label: "Client ids", type: "textarea", rows: 2, required: true, hint: "One pattern per line, such as truck-*." },
+  {
+    name: "client_ids",
+    label: "Client ids",
+    type: "textarea",
+    rows: 2,
+    required: true,
+    hint: "One pattern per line, such as truck-*.",
+  },
 ];
 
 /** @type {Field[]} */
 const WEBHOOK_FIELDS = [
-  { name: "headers", label: "Headers", type: "textarea", rows: 2, placeholder: "Authorization: Bearer …", hint: "One per line. They are never shown again. Leave this empty to keep the saved ones." },
+  {
+    name: "headers",
+    label: "Headers",
+    type: "textarea",
+    rows: 2,
+    placeholder: "Authorization: Bearer …",
+    hint: "One per line. They are never shown again. Leave this empty to keep the saved ones.",
+  },
   { name: "skip_test", label: "Save without a test notification", type: "checkbox" },
 ];
 
@@ -54,7 +79,7 @@ function parseHeaders(text) {
   const headers = new Map();
   for (const line of splitLines(text)) {
     const match = /^([^:]+):(.+)$/.exec(line.trim());
-    if (!match) throw new Error('Write each header as "Name: value".');
+    if (!match) throw new Error("Write each header as \"Name: value\".");
     const name = match[1].trim().toLowerCase();
     if (headers.has(name)) throw new Error("Two headers have the same name.");
     headers.set(name, match[2].trim());
@@ -79,24 +104,54 @@ function toSetup(values, hadWebhook) {
  */
 export async function editAlertRule(fleet, existing) {
   /** @type {{ value: Partial<Api.AlertRule>, headers: Record<string, string> }} */
-  const { value, headers } = existing ? await readForUpdate(`alert-rules/${segment(existing)}`) : { value: { kind: "offline" }, headers: CREATE_ONLY };
+  const { value, headers } = existing
+    ? await readForUpdate(`alert-rules/${segment(existing)}`)
+    : { value: { kind: "offline" }, headers: CREATE_ONLY };
   const url = existing && (await request("alert-webhooks")).webhooks.find(({ rule }) => rule === existing)?.url;
   const fleets = fleet ? [fleet] : (await request("fleets")).items.map(({ name }) => name);
   showForm({
     title: existing ? `Edit alert rule ${existing}` : "Create alert rule",
     intro: "The rule also applies to devices that are already offline.",
     fields: (values) => [
-      { name: "name", label: "Name", required: true, disabled: Boolean(existing), hint: "Unique among the rules of all fleets." },
-      { name: "fleet", label: "Fleet", type: "select", options: [...fleets, ["", "A new fleet"]], disabled: Boolean(fleet) },
+      {
+        name: "name",
+        label: "Name",
+        required: true,
+        disabled: Boolean(existing),
+        hint: "Unique among the rules of all fleets.",
+      },
+      {
+        name: "fleet",
+        label: "Fleet",
+        type: "select",
+        options: [...fleets, ["", "A new fleet"]],
+        disabled: Boolean(fleet),
+      },
       ...(values.fleet ? [] : NEW_FLEET_FIELDS),
       { name: "kind", label: "Alert when", type: "select", options: KINDS },
       ...thresholdFields(values.kind),
-      { name: "url", label: "Webhook URL", hint: "Optional. A new or changed webhook receives a test notification when you save." },
+      {
+        name: "url",
+        label: "Webhook URL",
+        hint: "Optional. A new or changed webhook receives a test notification when you save.",
+      },
       ...(values.url ? WEBHOOK_FIELDS : []),
     ],
-    initial: { disconnects: 5, below_percent: 90, fleet: fleets[0], url, ...value, period: formatSeconds(value.for_s ?? value.window_s ?? 600) },
+    initial: {
+      disconnects: 5,
+      below_percent: 90,
+      fleet: fleets[0],
+      url,
+      ...value,
+      period: formatSeconds(value.for_s ?? value.window_s ?? 600),
+    },
     async submit(values) {
-      const call = { method: "PUT", headers, body: toSetup(values, Boolean(url)), signal: AbortSignal.timeout(SAVE_TIMEOUT_MS) };
+      const call = {
+        method: "PUT",
+        headers,
+        body: toSetup(values, Boolean(url)),
+        signal: AbortSignal.timeout(SAVE_TIMEOUT_MS),
+      };
       /** @type {Api.AlertSetup} */
       const { tested, warnings } = await (await open(`alert-rules/${segment(values.name)}/setup`, call)).json();
       showSavedWarnings(`alert rule ${values.name}`, warnings);

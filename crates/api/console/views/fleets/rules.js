@@ -5,7 +5,7 @@ import { useLoad, useQuery } from "../../api/polling.js";
 import { isLimitedToFleets } from "../../api/session.js";
 import { href } from "../../router.js";
 import { DeleteButton } from "../../ui/dialog.js";
-import { NONE, duration } from "../../ui/format.js";
+import { duration, NONE } from "../../ui/format.js";
 import { Button, Card, Notice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
@@ -21,41 +21,66 @@ async function sendTest(name) {
 }
 
 /** @type {(webhook?: Api.AlertWebhook) => Html} */
-const webhookCell = (webhook) => (webhook ? html`
+const webhookCell = (webhook) => (webhook
+  ? html`
   <div class="row">
     <a href=${href("sinks", webhook.rule)}>${webhook.url.split(/[/?]/)[2]}</a>
-    <${Button} needs="admin" aria-label="Test the webhook of ${webhook.rule}" onClick=${() => sendTest(webhook.rule)}>Test<//>
-    ${webhook.problem && html`<${Notice} tone="warn">The webhook receives none of these alerts, because ${webhook.problem}.<//>`}
-  </div>` : NONE);
+    <${Button} needs="admin" aria-label="Test the webhook of ${webhook.rule}" onClick=${() =>
+      sendTest(webhook.rule)}>Test<//>
+    ${
+      webhook.problem
+      && html`<${Notice} tone="warn">The webhook receives none of these alerts, because ${webhook.problem}.<//>`
+    }
+  </div>`
+  : NONE);
 
 /** @param {Api.AlertRule} rule */
 function condition({ kind, for_s, window_s, disconnects, below_percent, group }) {
-  const start = { offline: "Offline for", silent: "No publish for", flapping: `${disconnects} disconnects within`, online_share: `Below ${below_percent}% online for` };
+  const start = {
+    offline: "Offline for",
+    silent: "No publish for",
+    flapping: `${disconnects} disconnects within`,
+    online_share: `Below ${below_percent}% online for`,
+  };
   return `${start[kind]} ${duration((for_s ?? window_s ?? 0) * 1000)}${group ? ", grouped" : ""}`;
 }
 
 /** @param {{ fleet: string, totals?: Api.AlertTotals[] }} props */
 export function AlertRules({ fleet, totals }) {
   const loaded = useQuery("alert-rules");
-  const webhooks = useLoad("alert-webhooks", async (signal) => (isLimitedToFleets() ? null : request("alert-webhooks", { signal }))).data?.webhooks;
+  const webhooks = useLoad(
+    "alert-webhooks",
+    async (signal) => (isLimitedToFleets() ? null : request("alert-webhooks", { signal })),
+  ).data?.webhooks;
   const webhookOf = (/** @type {string} */ name) => webhooks?.find(({ rule }) => rule === name);
   return html`
-    <${Card} title="Alert rules" id="alert-rules" actions=${html`<${Button} needs="admin" onClick=${() => editAlertRule(fleet)}>Create alert rule<//>`}>
-      ${whenLoaded(loaded, ({ items }) => table(items.filter((rule) => rule.fleet === fleet), {
-        label: "Alert rules",
-        empty: "This fleet has no rules, so it raises no alerts.",
-        key: ({ name }) => name,
-        columns: [
-          ["Name", ({ name }) => html`<a href=${href("alerts", "", { fleet, rule: name })}>${name}</a>`],
-          ["Condition", condition],
-          ["Webhook", ({ name }) => webhooks && webhookCell(webhookOf(name))],
-          ["Alerts", ({ name }) => totals?.filter(({ rule }) => rule === name).map(({ open, muted }) => alertBadges(open, muted)) ?? NONE],
-          ["Actions", ({ name }) => html`
-            <${Button} needs="operator" aria-label="Mute alert rule ${name}" onClick=${() => mute({ fleet, rule: name })}>Mute<//>
-            <${Button} needs="admin" aria-label="Edit alert rule ${name}" onClick=${() => editAlertRule(fleet, name)}>Edit<//>
+    <${Card} title="Alert rules" id="alert-rules" actions=${html`<${Button} needs="admin" onClick=${() =>
+      editAlertRule(fleet)}>Create alert rule<//>`}>
+      ${
+        whenLoaded(loaded, ({ items }) => table(items.filter((rule) => rule.fleet === fleet), {
+          label: "Alert rules",
+          empty: "This fleet has no rules, so it raises no alerts.",
+          key: ({ name }) => name,
+          columns: [
+            ["Name", ({ name }) => html`<a href=${href("alerts", "", { fleet, rule: name })}>${name}</a>`],
+            ["Condition", condition],
+            ["Webhook", ({ name }) => webhooks && webhookCell(webhookOf(name))],
+            [
+              "Alerts",
+              ({ name }) =>
+                totals?.filter(({ rule }) => rule === name).map(({ open, muted }) => alertBadges(open, muted)) ?? NONE,
+            ],
+            ["Actions", ({ name }) => html`
+            <${Button} needs="operator" aria-label="Mute alert rule ${name}" onClick=${() =>
+              mute({ fleet, rule: name })}>Mute<//>
+            <${Button} needs="admin" aria-label="Edit alert rule ${name}" onClick=${() =>
+              editAlertRule(fleet, name)}>Edit<//>
             <${DeleteButton} path="alert-rules/${segment(name)}" what="alert rule ${name}"
-              effect="Its open alerts are cleared.${webhookOf(name) ? " Its webhook is deleted too, and is not notified." : ""}" />`, "actions"],
-        ],
-      }))}
+              effect="Its open alerts are cleared.${
+                webhookOf(name) ? " Its webhook is deleted too, and is not notified." : ""
+              }" />`, "actions"],
+          ],
+        }))
+      }
     <//>`;
 }

@@ -26,20 +26,22 @@ export function BlockingRecords({ sink }) {
   });
   return html`
     <${Card} title="Blocking records" id="blocking">
-      ${whenLoaded(loaded, ({ blocking_records }) => table(blocking_records, {
-        label: "Blocking records",
-        empty: "No blocking records.",
-        key: ({ position }) => position,
-        columns: [
-          ["Received", ({ record }) => time(record?.at), "nowrap"],
-          ["Target's answer", ({ error }) => error ?? "None yet", "wide"],
-          ["Publisher", ({ record }) => clientLink(record?.client_id)],
-          ["Topic", ({ record }) => code(record?.topic)],
-          ["Pending", ({ pending }) => number(pending), "number"],
-          ["Actions", (row) => html`
+      ${
+        whenLoaded(loaded, ({ blocking_records }) => table(blocking_records, {
+          label: "Blocking records",
+          empty: "No blocking records.",
+          key: ({ position }) => position,
+          columns: [
+            ["Received", ({ record }) => time(record?.at), "nowrap"],
+            ["Target's answer", ({ error }) => error ?? "None yet", "wide"],
+            ["Publisher", ({ record }) => clientLink(record?.client_id)],
+            ["Topic", ({ record }) => code(record?.topic)],
+            ["Pending", ({ pending }) => number(pending), "number"],
+            ["Actions", (row) => html`
             ${row.record && html`<${ViewMessageButton} message=${row.record} />`}
             <${Button} needs="operator" onClick=${() => confirmSkip(row)}>Skip<//>`, "actions"],
-        ],
-      }))}
+          ],
+        }))
+      }
     <//>`;
 }

@@ -18,11 +18,20 @@ export function ConnectionTest({ kind, values, toBody }) {
   return html`
     <div class="row">
       <button type="button" aria-busy=${busy} onClick=${submit}>Test connection</button>
-      <span class="soft">${values.type === "http" ? "Sends no request, so the path and the credentials are not tested." : "Nothing is saved, sent or consumed."}</span>
+      <span class="soft">${
+        values.type === "http"
+          ? "Sends no request, so the path and the credentials are not tested."
+          : "Nothing is saved, sent or consumed."
+      }</span>
     </div>
     <${ErrorNotice} error=${error} />
     <div role="status">
-      ${result?.tested === current && html`<${Notice} tone=${result.connected ? "good" : "bad"}>${result.error ?? `Connected to ${result.endpoint}.`}<//>`}
+      ${
+        result?.tested === current
+        && html`<${Notice} tone=${result.connected ? "good" : "bad"}>${
+          result.error ?? `Connected to ${result.endpoint}.`
+        }<//>`
+      }
       ${result?.tested === current && result.warnings?.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
     </div>`;
 }

@@ -29,7 +29,9 @@ export function DeadLetters({ path, count, retryEffect, column }) {
       while (cleared.next && cleared.count) {
         cleared = await request(`${path}/dead-letters/retry${query({ cursor: cleared.next })}`, { method: "POST" });
         processed += cleared.count;
-        for (const one of cleared.warnings ?? []) warnings.set(one.message, (warnings.get(one.message) ?? 0) + one.count);
+        for (const one of cleared.warnings ?? []) {
+          warnings.set(one.message, (warnings.get(one.message) ?? 0) + one.count);
+        }
       }
       return [
         `Processed ${plural(processed, "dead letter")}.`,
@@ -37,7 +39,8 @@ export function DeadLetters({ path, count, retryEffect, column }) {
         ...(cleared.remaining ? [`${number(cleared.remaining)} remain; repeat the action.`] : []),
       ].join(" ");
     };
-    const confirm = () => showForm({ title: `${label} dead letters?`, intro, label, danger: method === "DELETE", submit });
+    const confirm = () =>
+      showForm({ title: `${label} dead letters?`, intro, label, danger: method === "DELETE", submit });
     return html`<${Button} needs="operator" disabled=${!count} onClick=${confirm}>${label}<//>`;
   };
   return html`
@@ -45,16 +48,18 @@ export function DeadLetters({ path, count, retryEffect, column }) {
       action("Retry all", `${retryEffect} Those that fail again return here.`, "POST", "/retry"),
       action("Delete all", "They are deleted permanently, and never delivered.", "DELETE", ""),
     ]}>
-      ${pagedTable(deadLetters, {
-        label: "Dead letters",
-        empty: "No dead letters.",
-        columns: [
-          ["Failed", ({ failed_at }) => time(failed_at), "nowrap"],
-          ["Reason", ({ reason }) => reason, "wide"],
-          column,
-          ["Topic", ({ record }) => code(record?.topic)],
-          ["Actions", ({ record }) => record && html`<${ViewMessageButton} message=${record} />`, "actions"],
-        ],
-      })}
+      ${
+        pagedTable(deadLetters, {
+          label: "Dead letters",
+          empty: "No dead letters.",
+          columns: [
+            ["Failed", ({ failed_at }) => time(failed_at), "nowrap"],
+            ["Reason", ({ reason }) => reason, "wide"],
+            column,
+            ["Topic", ({ record }) => code(record?.topic)],
+            ["Actions", ({ record }) => record && html`<${ViewMessageButton} message=${record} />`, "actions"],
+          ],
+        })
+      }
     <//>`;
 }

@@ -8,7 +8,24 @@ import { activeFields, schemaFields, toResource, toValues } from "./schema_field
 import { showSavedWarnings } from "./warnings.js";
 
 /** The settings of sinks and sources that are shown first, in this order. */
-const MAIN = ["url", "bootstrap_servers", "endpoint", "filters", "topics", "consumer_group", "topic", "username", "password", "access_key", "secret_key", "table", "columns", "upsert_key", "initial_load", "enabled"];
+const MAIN = [
+  "url",
+  "bootstrap_servers",
+  "endpoint",
+  "filters",
+  "topics",
+  "consumer_group",
+  "topic",
+  "username",
+  "password",
+  "access_key",
+  "secret_key",
+  "table",
+  "columns",
+  "upsert_key",
+  "initial_load",
+  "enabled",
+];
 const REPUBLISH_MAIN = ["topic", "value", "qos", "retain", "initial_load", "enabled"];
 /**
  * The common setting that a type of sink rejects.
@@ -16,7 +33,14 @@ const REPUBLISH_MAIN = ["topic", "value", "qos", "retain", "initial_load", "enab
  */
 const UNUSED = { http: "topic", postgres: "topic", republish: "key" };
 /** @type {Record<string, string>} */
-const TYPES = { kafka: "Kafka", rocketmq: "RocketMQ", http: "HTTP", mqtt: "MQTT", postgres: "PostgreSQL", republish: "Republish" };
+const TYPES = {
+  kafka: "Kafka",
+  rocketmq: "RocketMQ",
+  http: "HTTP",
+  mqtt: "MQTT",
+  postgres: "PostgreSQL",
+  republish: "Republish",
+};
 
 export const typeName = (/** @type {string} */ type) => TYPES[type] ?? type;
 
@@ -34,11 +58,16 @@ export async function editResource(kindName, existing) {
   /** @type {Values[]} */
   const variants = schema.oneOf?.map(resolve) ?? [];
   const types = variants.map((variant) => variant.properties.type.enum[0]);
-  const fieldsOf = (/** @type {string} */ type) => schemaFields(variants[types.indexOf(type)] ?? schema, kind.secret_fields).filter(({ name }) => name !== UNUSED[type]);
+  const fieldsOf = (/** @type {string} */ type) =>
+    schemaFields(variants[types.indexOf(type)] ?? schema, kind.secret_fields).filter(({ name }) =>
+      name !== UNUSED[type]
+    );
   // An example shows the shape of JSON fields, but an example secret must never become a real one.
   const example = types.length || kind.secret_fields.length ? {} : kind.example;
   /** @type {{ value: Values, headers: Record<string, string> }} */
-  const { value, headers } = existing ? await readForUpdate(`${kindName}/${segment(existing)}`) : { value: example, headers: CREATE_ONLY };
+  const { value, headers } = existing
+    ? await readForUpdate(`${kindName}/${segment(existing)}`)
+    : { value: example, headers: CREATE_ONLY };
   const defaults = Object.assign({}, ...types.map((type) => toValues(fieldsOf(type), {})));
   const type = value.type ?? types[0];
 
@@ -51,22 +80,52 @@ export async function editResource(kindName, existing) {
     /** @type {(Field | false)[]} */
     const all = [
       { name: "name", label: "Name", required: true, disabled: Boolean(existing) },
-      types.length > 0 && { name: "type", label: "Type", type: "select", options: types.map((one) => [one, typeName(one)]), disabled: Boolean(existing) },
-      ...own.map((field) => ({ ...field, advanced: types.length > 0 && !main.includes(field.name), placeholder: secrets.includes(field) ? "Unchanged" : field.placeholder })),
-      secrets.length > 0 && { name: "remove", label: "Remove stored secrets", type: "checks", options: secrets.map(({ name, label }) => [name, label]), advanced: true },
+      types.length > 0
+      && {
+        name: "type",
+        label: "Type",
+        type: "select",
+        options: types.map((one) => [one, typeName(one)]),
+        disabled: Boolean(existing),
+      },
+      ...own.map((field) => ({
+        ...field,
+        advanced: types.length > 0 && !main.includes(field.name),
+        placeholder: secrets.includes(field) ? "Unchanged" : field.placeholder,
+      })),
+      secrets.length > 0
+      && {
+        name: "remove",
+        label: "Remove stored secrets",
+        type: "checks",
+        options: secrets.map(({ name, label }) => [name, label]),
+        advanced: true,
+      },
     ];
     return all.filter((field) => field !== false);
   };
-  const toBody = (/** @type {Values} */ values) => ({ type: values.type, ...toResource(fieldsOf(values.type), values) });
+  const toBody = (/** @type {Values} */ values) => ({
+    type: values.type,
+    ...toResource(fieldsOf(values.type), values),
+  });
   const canTest = `/api/v1/${kindName}/{name}/test` in openapi.paths;
   showForm({
     title: existing ? `Edit ${kind.singular} ${existing}` : `Create ${kind.singular}`,
     intro: kind.description,
     fields,
-    initial: { ...defaults, ...toValues(fieldsOf(type), value), type, name: existing ?? (kind.count_max === 1 ? "default" : "") },
+    initial: {
+      ...defaults,
+      ...toValues(fieldsOf(type), value),
+      type,
+      name: existing ?? (kind.count_max === 1 ? "default" : ""),
+    },
     footer: (values) => canTest && html`<${ConnectionTest} kind=${kindName} values=${values} toBody=${toBody} />`,
     async submit(values) {
-      const { warnings } = await request(`${kindName}/${segment(values.name)}`, { method: "PUT", headers, body: toBody(values) });
+      const { warnings } = await request(`${kindName}/${segment(values.name)}`, {
+        method: "PUT",
+        headers,
+        body: toBody(values),
+      });
       showSavedWarnings(`${kind.singular} ${values.name}`, warnings);
       return `Saved ${kind.singular} ${values.name}.`;
     },

@@ -5,7 +5,7 @@ import { ONCE, useQuery } from "../../api/polling.js";
 import { can } from "../../api/session.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { capitalize } from "../../ui/format.js";
-import { Button, Card, Page, code, whenLoaded } from "../../ui/parts.js";
+import { Button, Card, code, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { editResource } from "./resource_form.js";
@@ -19,7 +19,8 @@ const SUMMARY_CHARS_MAX = 300;
 /** @param {Values} resource */
 function summary(resource) {
   // The spaces let a line break between values.
-  const text = JSON.stringify({ ...resource, name: undefined, revision: undefined, warnings: undefined }, null, 1).replace(/\n */g, " ");
+  const text = JSON.stringify({ ...resource, name: undefined, revision: undefined, warnings: undefined }, null, 1)
+    .replace(/\n */g, " ");
   return code(text.length > SUMMARY_CHARS_MAX ? `${text.slice(0, SUMMARY_CHARS_MAX)}…` : text);
 }
 
@@ -27,29 +28,45 @@ function summary(resource) {
 function Kind({ kind, singular, description, write_role, count, count_max }) {
   /** @type {Loaded<{ items: ResponseOf<ResourcePath>["items"][number][] }>} */
   const loaded = useQuery(kind, ONCE);
-  const create = html`<${Button} needs=${write_role} disabled=${count >= count_max} onClick=${() => editResource(kind)}>Create ${singular}<//>`;
-  const effect = kind === "history" ? "All recorded messages and connections are deleted too." : "It stops applying on all nodes. This cannot be undone.";
+  const create = html`<${Button} needs=${write_role} disabled=${count >= count_max} onClick=${() =>
+    editResource(kind)}>Create ${singular}<//>`;
+  const effect = kind === "history"
+    ? "All recorded messages and connections are deleted too."
+    : "It stops applying on all nodes. This cannot be undone.";
   return html`
-    <${Card} title=${capitalize(singular) + (count_max > 1 && !singular.endsWith("s") ? "s" : "")} id=${kind} actions=${create}>
+    <${Card} title=${
+      capitalize(singular) + (count_max > 1 && !singular.endsWith("s") ? "s" : "")
+    } id=${kind} actions=${create}>
       <p class="soft">${description}</p>
-      ${whenLoaded(loaded, ({ items }) => table(items, {
-        label: singular,
-        empty: "None yet.",
-        key: ({ name }) => name,
-        columns: [
-          ["Name", ({ name }) => name],
-          ["Settings", (item) => [summary(item), warningNotices(item.warnings)], "wide"],
-          ["Actions", ({ name }) => html`
-            <${Button} needs=${write_role} aria-label="Edit ${singular} ${name}" onClick=${() => editResource(kind, name)}>Edit<//>
-            <${DeleteButton} needs=${write_role} path="${kind}/${segment(name)}" what="${singular} ${name}" effect=${effect} />`, "actions"],
-        ],
-      }))}
+      ${
+        whenLoaded(loaded, ({ items }) => table(items, {
+          label: singular,
+          empty: "None yet.",
+          key: ({ name }) => name,
+          columns: [
+            ["Name", ({ name }) => name],
+            ["Settings", (item) => [summary(item), warningNotices(item.warnings)], "wide"],
+            ["Actions", ({ name }) => html`
+            <${Button} needs=${write_role} aria-label="Edit ${singular} ${name}" onClick=${() =>
+              editResource(kind, name)}>Edit<//>
+            <${DeleteButton} needs=${write_role} path="${kind}/${
+              segment(name)
+            }" what="${singular} ${name}" effect=${effect} />`, "actions"],
+          ],
+        }))
+      }
     <//>`;
 }
 
 export function Resources() {
   const loaded = useQuery("resource-kinds", ONCE);
-  const shown = (/** @type {Api.ResourceKindInfo} */ { kind, read_role }) => !WITH_OWN_PAGE.includes(kind) && kind !== INTERNAL_KIND && can(read_role);
+  const shown = (/** @type {Api.ResourceKindInfo} */ { kind, read_role }) =>
+    !WITH_OWN_PAGE.includes(kind) && kind !== INTERNAL_KIND && can(read_role);
   return html`
-    <${Page} title="Other resources">${whenLoaded(loaded, ({ kinds }) => kinds.filter(shown).map((kind) => html`<${Kind} key=${kind.kind} ...${kind} />`))}<//>`;
+    <${Page} title="Other resources">${
+      whenLoaded(
+        loaded,
+        ({ kinds }) => kinds.filter(shown).map((kind) => html`<${Kind} key=${kind.kind} ...${kind} />`),
+      )
+    }<//>`;
 }

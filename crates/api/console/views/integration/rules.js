@@ -5,7 +5,7 @@ import { useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { DeleteButton } from "../../ui/dialog.js";
 import { number } from "../../ui/format.js";
-import { Button, Card, ErrorNotice, Page, badge, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { badge, Button, Card, ErrorNotice, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { highlightSql } from "../../ui/sql.js";
 import { table } from "../../ui/table.js";
@@ -20,29 +20,53 @@ export function Rules() {
     const error = counters.data?.rules.find(({ name }) => name === rule)?.last_error;
     return error && html`<p class="soft">Last error: ${error}</p>`;
   };
-  const create = html`<${Button} needs="admin" kind="primary" onClick=${() => navigate(href("rules", "", { new: 1 }))}>Create rule<//>`;
+  const create = html`<${Button} needs="admin" kind="primary" onClick=${() =>
+    navigate(href("rules", "", { new: 1 }))}>Create rule<//>`;
   return html`
     <${Page} title="Rules" intro="A rule selects messages and events with SQL, and sends them to sinks. Each node counts from its last start." actions=${create}>
       <${Card}>
         <${ErrorNotice} error=${counters.error} />
         ${unansweredNotice(counters.data?.unanswered)}
-        ${whenLoaded(loaded, ({ items }) => table(items, {
-          label: "Rules",
-          empty: "No rules.",
-          key: ({ name }) => name,
-          columns: [
-            ["Name", ({ name }) => html`<a href=${href("rules", name)}>${name}</a>`],
-            ["State", ({ enabled }) => (enabled ? badge("good", "Enabled") : badge("plain", "Disabled"))],
-            ["Statement", ({ name, sql, dialect, warnings }) => [dialect && badge("plain", dialect), " ", html`<code>${highlightSql(sql, dialect)}</code>`, warningNotices(warnings), lastError(name)], "wide"],
-            ["Sinks", ({ sinks }) => sinks.map((sink) => html`<div><a href=${href("sinks", sink)}>${sink}</a></div>`)],
-            ["Matched", count("matched"), "number"],
-            ["Filtered", count("filtered"), "number"],
-            ["Failed", count("failed"), "number"],
-            ["Actions", ({ name }) => html`
+        ${
+          whenLoaded(loaded, ({ items }) => table(items, {
+            label: "Rules",
+            empty: "No rules.",
+            key: ({ name }) => name,
+            columns: [
+              ["Name", ({ name }) => html`<a href=${href("rules", name)}>${name}</a>`],
+              ["State", ({ enabled }) => (enabled ? badge("good", "Enabled") : badge("plain", "Disabled"))],
+              [
+                "Statement",
+                (
+                  { name, sql, dialect, warnings },
+                ) => [
+                  dialect && badge("plain", dialect),
+                  " ",
+                  html`<code>${highlightSql(sql, dialect)}</code>`,
+                  warningNotices(warnings),
+                  lastError(name),
+                ],
+                "wide",
+              ],
+              [
+                "Sinks",
+                ({ sinks }) => sinks.map((sink) => html`<div><a href=${href("sinks", sink)}>${sink}</a></div>`),
+              ],
+              ["Matched", count("matched"), "number"],
+              ["Filtered", count("filtered"), "number"],
+              ["Failed", count("failed"), "number"],
+              [
+                "Actions",
+                ({ name }) => html`
               <a class="button" aria-label="Open rule ${name}" href=${href("rules", name)}>Open</a>
-              <${DeleteButton} path="rules/${segment(name)}" what="rule ${name}" effect="It selects no more messages. Pending records are still delivered." />`, "actions"],
-          ],
-        }))}
+              <${DeleteButton} path="rules/${
+                segment(name)
+              }" what="rule ${name}" effect="It selects no more messages. Pending records are still delivered." />`,
+                "actions",
+              ],
+            ],
+          }))
+        }
       <//>
     <//>`;
 }

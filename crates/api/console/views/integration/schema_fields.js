@@ -6,9 +6,29 @@ import { capitalize } from "../../ui/format.js";
 /** @typedef {Field & { json: "string" | "integer" | "boolean" | "lines" | "template" | "any" | "section", secret: boolean, fallback: unknown }} SchemaField */
 
 /** @type {Record<string, string>} */
-const LABELS = { age_s: "Keep for (seconds)", tls: "Use TLS", "tls.ca": "TLS CA", "tls.certificate": "TLS certificate", "tls.key": "TLS key", sasl_mechanism: "SASL mechanism", username: "User" };
+const LABELS = {
+  age_s: "Keep for (seconds)",
+  tls: "Use TLS",
+  "tls.ca": "TLS CA",
+  "tls.certificate": "TLS certificate",
+  "tls.key": "TLS key",
+  sasl_mechanism: "SASL mechanism",
+  username: "User",
+};
 /** @type {Record<string, string>} */
-const TERMS = { ca: "CA", jwks: "JWKS", url: "URL", urls: "URLs", qos: "QoS", tls: "TLS", mqtt: "MQTT", json: "JSON", utf8: "UTF-8", username: "user name", inflight: "in-flight messages" };
+const TERMS = {
+  ca: "CA",
+  jwks: "JWKS",
+  url: "URL",
+  urls: "URLs",
+  qos: "QoS",
+  tls: "TLS",
+  mqtt: "MQTT",
+  json: "JSON",
+  utf8: "UTF-8",
+  username: "user name",
+  inflight: "in-flight messages",
+};
 /** @type {Record<string, string>} */
 const UNITS = { s: "seconds", ms: "milliseconds", bytes: "bytes", percent: "%" };
 
@@ -38,21 +58,52 @@ export function schemaFields(schema, secrets, prefix = "") {
     if (["name", "revision", "type"].includes(name) || property.readOnly) return [];
     const types = [property.type].flat();
     const hint = (property.description ?? "").replaceAll("`", "");
-    const base = { name, label: LABELS[name] ?? labelOf(name), hint, secret: secrets.includes(name), fallback: property.default };
+    const base = {
+      name,
+      label: LABELS[name] ?? labelOf(name),
+      hint,
+      secret: secrets.includes(name),
+      fallback: property.default,
+    };
     /** @type {(field: Partial<Field> & Pick<SchemaField, "json">) => SchemaField[]} */
     const one = (field) => [{ ...base, ...field }];
     const placeholder = String(property.default ?? "");
     if (property.properties) {
-      return [...(types.includes("null") ? one({ json: "section", type: "checkbox" }) : []), ...schemaFields(property, secrets, `${name}.`)];
+      return [
+        ...(types.includes("null") ? one({ json: "section", type: "checkbox" }) : []),
+        ...schemaFields(property, secrets, `${name}.`),
+      ];
     }
-    if (property.enum) return one({ json: "string", type: "select", options: [["", `Default${placeholder && ` (${placeholder})`}`], ...property.enum] });
+    if (property.enum) {
+      return one({
+        json: "string",
+        type: "select",
+        options: [["", `Default${placeholder && ` (${placeholder})`}`], ...property.enum],
+      });
+    }
     if (types.includes("boolean")) {
-      return one(types.includes("null") ? { json: "any", type: "select", options: [["", "Default"], ["true", "Yes"], ["false", "No"]] } : { json: "boolean", type: "checkbox" });
+      return one(
+        types.includes("null")
+          ? { json: "any", type: "select", options: [["", "Default"], ["true", "Yes"], ["false", "No"]] }
+          : { json: "boolean", type: "checkbox" },
+      );
     }
-    if (property.oneOf?.some((/** @type {Values} */ { type }) => type === "string")) return one({ json: "template", type: "text" });
-    if (types.includes("integer")) return one({ json: "integer", type: "number", min: property.minimum, max: property.maximum, placeholder });
-    if (types.includes("string")) return one({ json: "string", type: prefix === "tls." || name === "ca" ? "pem" : base.secret ? "password" : "text", placeholder });
-    if (property.items?.type === "string") return one({ json: "lines", type: "textarea", rows: 2, hint: `${hint} One per line.` });
+    if (property.oneOf?.some((/** @type {Values} */ { type }) => type === "string")) {
+      return one({ json: "template", type: "text" });
+    }
+    if (types.includes("integer")) {
+      return one({ json: "integer", type: "number", min: property.minimum, max: property.maximum, placeholder });
+    }
+    if (types.includes("string")) {
+      return one({
+        json: "string",
+        type: prefix === "tls." || name === "ca" ? "pem" : base.secret ? "password" : "text",
+        placeholder,
+      });
+    }
+    if (property.items?.type === "string") {
+      return one({ json: "lines", type: "textarea", rows: 2, hint: `${hint} One per line.` });
+    }
     return one({ json: "any", type: "textarea", rows: 5, hint: `${hint} As JSON.` });
   });
 }
@@ -68,7 +119,10 @@ export function toValues(fields, resource) {
     const value = name.split(".").reduce((parent, key) => parent?.[key], resource);
     if (json === "boolean" || json === "section") return [name, Boolean(value ?? fallback)];
     if (value === undefined || value === null) return [name, ""];
-    return [name, json === "lines" ? value.join("\n") : json === "any" ? JSON.stringify(value, null, 2) : String(value)];
+    return [
+      name,
+      json === "lines" ? value.join("\n") : json === "any" ? JSON.stringify(value, null, 2) : String(value),
+    ];
   }));
 }
 
@@ -77,7 +131,9 @@ export function toValues(fields, resource) {
  * @type {(fields: SchemaField[], values: Values) => SchemaField[]}
  */
 export const activeFields = (fields, values) =>
-  fields.filter(({ name }) => !fields.some((other) => other.json === "section" && !values[other.name] && name.startsWith(`${other.name}.`)));
+  fields.filter(({ name }) =>
+    !fields.some((other) => other.json === "section" && !values[other.name] && name.startsWith(`${other.name}.`))
+  );
 
 /**
  * Empty fields are omitted, which selects the default or keeps a stored secret. `values.remove` lists the secrets to delete.

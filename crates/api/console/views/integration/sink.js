@@ -4,7 +4,7 @@ import { segment } from "../../api/http.js";
 import { FAST_MS, ONCE, useQuery } from "../../api/polling.js";
 import { Chart } from "../../ui/chart.js";
 import { bytes, number } from "../../ui/format.js";
-import { Notice, Page, clientLink, figures, whenLoaded } from "../../ui/parts.js";
+import { clientLink, figures, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html, useEffect, useState } from "../../ui/preact.js";
 import { BlockingRecords } from "./blocking_records.js";
 import { connectorActions, lag, stateBadge } from "./connectors.js";
@@ -29,23 +29,37 @@ export function Sink({ name }) {
   const chart = (/** @type {string} */ title, /** @type {string[]} */ series) => html`
     <${Chart} title=${title} series=${[series]} points=${points} intervalMs=${FAST_MS * 2} spanMs=${CHART_SPAN_MS} />`;
   return html`
-    <${Page} title=${name} parent=${["sinks", "Sinks"]} intro=${status?.endpoint} actions=${connectorActions("sink", name)}
+    <${Page} title=${name} parent=${["sinks", "Sinks"]} intro=${status?.endpoint} actions=${
+      connectorActions("sink", name)
+    }
       badge=${status && html`<span id="status">${stateBadge(loaded.error ? undefined : status.state)}</span>`}>
-      ${whenLoaded(loaded, (status) => html`
+      ${
+        whenLoaded(loaded, (status) => html`
         ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
-        ${status.spool_full && html`<${Notice} tone="bad">The spool is full (limit: ${bytes(status.spool_bytes_max)}).<//>`}
+        ${
+          status.spool_full
+          && html`<${Notice} tone="bad">The spool is full (limit: ${bytes(status.spool_bytes_max)}).<//>`
+        }
         ${status.problems?.map((problem) => html`<${Notice} tone="warn">${problem}<//>`)}
         ${status.loading && html`<${Notice}>Client statuses or open alerts are being loaded into this sink.<//>`}
         ${warningNotices(settings?.warnings)}
-        ${figures([
-          { label: "Pending", value: number(status.pending) },
-          { label: "Lag", value: lag(status) },
-          { label: "Delivered", value: number(status.delivered) },
-          { label: "Dead letters", value: number(status.dead), tone: status.dead > 0 && "warn" },
-          { label: "Dropped", value: number(status.dropped.spool_full + status.dropped.deleted + status.dropped.expired) },
-          { label: "Spool", value: bytes(status.spool_bytes) },
-        ])}
-        <div class="columns">${chart("Pending records", ["pending", "Pending"])}${chart("Lag in seconds", ["lag", "Lag"])}</div>`)}
+        ${
+          figures([
+            { label: "Pending", value: number(status.pending) },
+            { label: "Lag", value: lag(status) },
+            { label: "Delivered", value: number(status.delivered) },
+            { label: "Dead letters", value: number(status.dead), tone: status.dead > 0 && "warn" },
+            {
+              label: "Dropped",
+              value: number(status.dropped.spool_full + status.dropped.deleted + status.dropped.expired),
+            },
+            { label: "Spool", value: bytes(status.spool_bytes) },
+          ])
+        }
+        <div class="columns">${chart("Pending records", ["pending", "Pending"])}${
+          chart("Lag in seconds", ["lag", "Lag"])
+        }</div>`)
+      }
       <${BlockingRecords} sink=${name} />
       <${DeadLetters} path=${path} count=${status?.dead} retryEffect="They are queued again as new records."
         column=${["Publisher", (/** @type {Api.DeadLetter} */ { record }) => clientLink(record?.client_id)]} />

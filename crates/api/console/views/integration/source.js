@@ -3,7 +3,7 @@
 import { segment } from "../../api/http.js";
 import { FAST_MS, useQuery } from "../../api/polling.js";
 import { bytes, number } from "../../ui/format.js";
-import { Notice, Page, code, figures, whenLoaded } from "../../ui/parts.js";
+import { code, figures, Notice, Page, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { connectorActions, stateBadge } from "./connectors.js";
 import { DeadLetters } from "./dead_letters.js";
@@ -14,18 +14,24 @@ export function Source({ name }) {
   const loaded = useQuery(`${path}/status`, FAST_MS);
   const status = loaded.data;
   return html`
-    <${Page} title=${name} parent=${["sources", "Sources"]} intro=${status?.endpoint} actions=${connectorActions("source", name)}
+    <${Page} title=${name} parent=${["sources", "Sources"]} intro=${status?.endpoint} actions=${
+      connectorActions("source", name)
+    }
       badge=${status && html`<span id="status">${stateBadge(loaded.error ? undefined : status.state)}</span>`}>
-      ${whenLoaded(loaded, (status) => html`
+      ${
+        whenLoaded(loaded, (status) => html`
         ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
-        ${figures([
-          { label: "Published", value: number(status.published) },
-          { label: "Dropped", value: number(status.dropped) },
-          { label: "Dead letters", value: number(status.dead), tone: status.dead > 0 && "warn" },
-          { label: "Retrying", value: number(status.retrying) },
-          { label: "Not stored", value: number(status.not_stored), tone: status.not_stored > 0 && "warn" },
-          { label: "Spool", value: bytes(status.spool_bytes) },
-        ])}`)}
+        ${
+          figures([
+            { label: "Published", value: number(status.published) },
+            { label: "Dropped", value: number(status.dropped) },
+            { label: "Dead letters", value: number(status.dead), tone: status.dead > 0 && "warn" },
+            { label: "Retrying", value: number(status.retrying) },
+            { label: "Not stored", value: number(status.not_stored), tone: status.not_stored > 0 && "warn" },
+            { label: "Spool", value: bytes(status.spool_bytes) },
+          ])
+        }`)
+      }
       <${DeadLetters} path=${path} count=${status?.dead} retryEffect="They are published with the source's current settings."
         column=${["Key", (/** @type {Api.SourceDeadLetter} */ { record }) => code(record.key)]} />
     <//>`;

@@ -13,11 +13,17 @@ export function StatementField({ sql, dialect, error, onChange }) {
       <label for="statement">Statement</label>
       <div class="sql-editor">
         <pre aria-hidden="true">${highlightSql(sql, dialect, problem?.offset)}${"\n"}</pre>
-        <textarea id="statement" name="sql" required autocomplete="off" autocapitalize="none" spellcheck=${false} aria-invalid=${Boolean(error)}
+        <textarea id="statement" name="sql" required autocomplete="off" autocapitalize="none" spellcheck=${false} aria-invalid=${
+          Boolean(error)
+        }
           aria-describedby="statement-note" value=${sql} onInput=${(event) => onChange(event.target.value)} />
       </div>
       <div id="statement-note" aria-live="polite">
-        ${problem ? html`<p class="notice bad">${problem.text}</p>` : html`<small aria-live="off">The statement is checked as you type.</small>`}
+        ${
+          problem
+            ? html`<p class="notice bad">${problem.text}</p>`
+            : html`<small aria-live="off">The statement is checked as you type.</small>`
+        }
       </div>
     </div>`;
 }
@@ -31,5 +37,8 @@ function locate(sql, error) {
   const line = before.filter((character) => character === "\n").length + 1;
   const column = before.length - before.lastIndexOf("\n");
   // An incomplete statement has its last token marked.
-  return { text: `Line ${line}, column ${column}: ${cause}`, offset: Math.min(before.join("").length, sql.trimEnd().length - 1) };
+  return {
+    text: `Line ${line}, column ${column}: ${cause}`,
+    offset: Math.min(before.join("").length, sql.trimEnd().length - 1),
+  };
 }

@@ -5,7 +5,8 @@ import { Notice } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 
 /** @type {(warnings?: Api.ResourceWarning[]) => Html} */
-export const warningNotices = (warnings = []) => warnings.map(({ field, message }) => html`<${Notice} tone="warn">${field && `${field}: `}${message}<//>`);
+export const warningNotices = (warnings = []) =>
+  warnings.map(({ field, message }) => html`<${Notice} tone="warn">${field && `${field}: `}${message}<//>`);
 
 /** @type {(what: string, warnings?: Api.ResourceWarning[]) => void} */
 export function showSavedWarnings(what, warnings) {

@@ -7,7 +7,7 @@ import { href } from "../../router.js";
 import { Filters } from "../../ui/form.js";
 import { preciseTime } from "../../ui/format.js";
 import { payloadPreview } from "../../ui/message.js";
-import { Button, Card, Empty, Page, clientLink, code, whenLoaded } from "../../ui/parts.js";
+import { Button, Card, clientLink, code, Empty, Page, whenLoaded } from "../../ui/parts.js";
 import { html, useRef } from "../../ui/preact.js";
 import { useStore } from "../../ui/store.js";
 import { pagedTable } from "../../ui/table.js";
@@ -18,7 +18,13 @@ const FILTERS = [
   { name: "topic", label: "Topic filter", placeholder: "#" },
   { name: "client_id", label: "Publisher's client id" },
   { name: "where", label: "Condition", placeholder: "payload.temp > 30" },
-  { name: "minutes", label: "Last", type: "select", narrow: true, options: [["5", "5 min"], ["", "1 hour"], ["1440", "24 hours"], ["43200", "30 days"]] },
+  {
+    name: "minutes",
+    label: "Last",
+    type: "select",
+    narrow: true,
+    options: [["5", "5 min"], ["", "1 hour"], ["1440", "24 hours"], ["43200", "30 days"]],
+  },
 ];
 
 /** @param {Route} route */
@@ -29,30 +35,48 @@ export function History({ params }) {
   // All pages of one search use the same start time.
   const from = useRef(0);
   /** @type {Pages<Api.Record>} */
-  const pages = usePages(JSON.stringify([params, useStore(changes), Boolean(setting)]), async (cursor, limit, signal) => {
-    if (!setting) return { items: [], next: null };
-    if (cursor === null) from.current = Date.now() - (Number(params.minutes) || 60) * 60_000;
-    const page = await request(`messages${query({ topic, client_id, where, from: from.current, cursor, limit })}`, { signal });
-    return { items: page.messages, next: page.next };
-  }, ONCE);
-  const configure = html`<${Button} needs="admin" onClick=${() => editResource("history", setting?.name)}>${setting ? "Settings" : "Turn on"}<//>`;
+  const pages = usePages(
+    JSON.stringify([params, useStore(changes), Boolean(setting)]),
+    async (cursor, limit, signal) => {
+      if (!setting) return { items: [], next: null };
+      if (cursor === null) from.current = Date.now() - (Number(params.minutes) || 60) * 60_000;
+      const page = await request(`messages${query({ topic, client_id, where, from: from.current, cursor, limit })}`, {
+        signal,
+      });
+      return { items: page.messages, next: page.next };
+    },
+    ONCE,
+  );
+  const configure = html`<${Button} needs="admin" onClick=${() => editResource("history", setting?.name)}>${
+    setting ? "Settings" : "Turn on"
+  }<//>`;
   const intro = setting && `Oldest first. Recorded topics: ${setting.filters?.join(", ") || "none"}`;
   return html`
     <${Page} title="Message history" intro=${intro} actions=${settings.data && configure}>
       <${Card}>
-        ${whenLoaded(settings, () => (!setting ? html`<${Empty}>The history is off. Turn it on to record messages and connections.<//>` : html`
+        ${
+          whenLoaded(settings, () => (!setting
+            ? html`<${Empty}>The history is off. Turn it on to record messages and connections.<//>`
+            : html`
           <${Filters} fields=${FILTERS} params=${params} button="Search" />
-          ${pagedTable(pages, {
-            label: "Messages",
-            empty: "No recorded messages match.",
-            columns: [
-              ["Time", (message) => preciseTime(message.at), "nowrap"],
-              ["Publisher", (message) => clientLink(message.client_id)],
-              ["Topic", (message) => code(message.topic)],
-              ["Payload", (message) => payloadPreview(message), "wide"],
-              ["Actions", (message) => html`<a class="button" href=${href("history", message.id)}>Trace</a>`, "actions"],
-            ],
-          })}`))}
+          ${
+            pagedTable(pages, {
+              label: "Messages",
+              empty: "No recorded messages match.",
+              columns: [
+                ["Time", (message) => preciseTime(message.at), "nowrap"],
+                ["Publisher", (message) => clientLink(message.client_id)],
+                ["Topic", (message) => code(message.topic)],
+                ["Payload", (message) => payloadPreview(message), "wide"],
+                [
+                  "Actions",
+                  (message) => html`<a class="button" href=${href("history", message.id)}>Trace</a>`,
+                  "actions",
+                ],
+              ],
+            })
+          }`))
+        }
       <//>
     <//>`;
 }

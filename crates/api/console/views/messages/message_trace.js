@@ -5,7 +5,7 @@ import { ONCE, useQuery } from "../../api/polling.js";
 import { Filters } from "../../ui/form.js";
 import { NONE, preciseTime, words } from "../../ui/format.js";
 import { messageDetails } from "../../ui/message.js";
-import { Card, Notice, Page, badge, clientLink, code, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { badge, Card, clientLink, code, Notice, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
@@ -20,25 +20,51 @@ export function MessageTrace({ name: id, params }) {
   return html`
     <${Page} title="Message trace" parent=${["history", "Message history"]} intro=${code(id)}>
       <${Card} title="Recipients">
-        <${Filters} fields=${[{ name: "client_id", label: "Why did this client id not receive it?" }]} params=${params} button="Explain" />
-        ${whenLoaded(loaded, ({ recipients, unanswered, incomplete }) => html`
+        <${Filters} fields=${[{
+          name: "client_id",
+          label: "Why did this client id not receive it?",
+        }]} params=${params} button="Explain" />
+        ${
+          whenLoaded(loaded, ({ recipients, unanswered, incomplete }) => html`
           ${unansweredNotice(unanswered)}
-          ${incomplete.length > 0 && html`<${Notice} tone="warn">Steps may be missing from ${incomplete.join(", ")}.<//>`}
-          ${table(recipients.slice(0, RECIPIENTS_SHOWN_MAX), {
-            label: "Recipients",
-            empty: "No delivery is recorded.",
-            columns: [
-              ["Client id", (one) => clientLink(one.client_id)],
-              ["Result", (one) => badge(TONES[one.result] ?? "plain", words(one.result))],
-              ["Reason", (one) => (one.reason ? words(one.reason) : NONE)],
-              ["Steps", (one) => one.steps.map(({ at, event, node }) => html`<div>${preciseTime(at)} ${event} on ${node}</div>`)],
-            ],
-          })}
-          ${recipients.length > RECIPIENTS_SHOWN_MAX && html`<p class="soft">The first ${RECIPIENTS_SHOWN_MAX} of ${recipients.length} recipients.</p>`}`)}
+          ${
+            incomplete.length > 0
+            && html`<${Notice} tone="warn">Steps may be missing from ${incomplete.join(", ")}.<//>`
+          }
+          ${
+            table(recipients.slice(0, RECIPIENTS_SHOWN_MAX), {
+              label: "Recipients",
+              empty: "No delivery is recorded.",
+              columns: [
+                ["Client id", (one) => clientLink(one.client_id)],
+                ["Result", (one) => badge(TONES[one.result] ?? "plain", words(one.result))],
+                ["Reason", (one) => (one.reason ? words(one.reason) : NONE)],
+                [
+                  "Steps",
+                  (one) =>
+                    one.steps.map(({ at, event, node }) => html`<div>${preciseTime(at)} ${event} on ${node}</div>`),
+                ],
+              ],
+            })
+          }
+          ${
+            recipients.length > RECIPIENTS_SHOWN_MAX
+            && html`<p class="soft">The first ${RECIPIENTS_SHOWN_MAX} of ${recipients.length} recipients.</p>`
+          }`)
+        }
       <//>
-      ${message && html`
+      ${
+        message && html`
         <${Card} title="Message">
-          ${messageDetails(message, [["Published", preciseTime(message.at)], ["Publisher", clientLink(message.client_id)], ["User", message.username], ["Address", code(message.address)]])}
-        <//>`}
+          ${
+            messageDetails(message, [
+              ["Published", preciseTime(message.at)],
+              ["Publisher", clientLink(message.client_id)],
+              ["User", message.username],
+              ["Address", code(message.address)],
+            ])
+          }
+        <//>`
+      }
     <//>`;
 }

@@ -2,7 +2,7 @@
 
 import { request } from "../../api/http.js";
 import { fromBase64, fromHex, isJson, toBase64, toHex, toText, utf8 } from "../../ui/bytes.js";
-import { Fields, QOS_FIELD, optionalNumber, splitLines } from "../../ui/fields.js";
+import { Fields, optionalNumber, QOS_FIELD, splitLines } from "../../ui/fields.js";
 import { SubmitRow, useSubmit } from "../../ui/form.js";
 import { bytes, time } from "../../ui/format.js";
 import { FORMATS } from "../../ui/message.js";
@@ -22,7 +22,10 @@ const PROPERTIES = [
 ];
 
 /** @type {(text: string, format: string) => Uint8Array} */
-const decode = (text, format) => (format === "hex" ? fromHex(text) : format === "base64" ? fromBase64(text) : utf8(text));
+const decode = (
+  text,
+  format,
+) => (format === "hex" ? fromHex(text) : format === "base64" ? fromBase64(text) : utf8(text));
 
 /** @type {(data: Uint8Array, format: string) => string} */
 function encode(data, format) {
@@ -30,7 +33,9 @@ function encode(data, format) {
   if (format === "base64") return toBase64(data);
   const text = toText(data);
   // A text area turns carriage returns into newlines.
-  if (text === null || text.includes("\r")) throw new Error("These bytes cannot be edited as text without changing them.");
+  if (text === null || text.includes("\r")) {
+    throw new Error("These bytes cannot be edited as text without changing them.");
+  }
   return text;
 }
 
@@ -55,7 +60,9 @@ export function PublishForm() {
   };
   const form = useSubmit(async () => {
     setResult("");
-    if (values.format === "json" && !isJson(values.payload)) throw new Error("The payload is not valid JSON. Choose Text to send it anyway.");
+    if (values.format === "json" && !isJson(values.payload)) {
+      throw new Error("The payload is not valid JSON. Choose Text to send it anyway.");
+    }
     const data = decode(values.payload, values.format);
     /** @type {Api.Properties} */
     const properties = {
@@ -68,15 +75,29 @@ export function PublishForm() {
     };
     const { topic, qos, retain, client_id } = values;
     /** @type {Api.GivenMessage} */
-    const body = { topic, qos: Number(qos), retain, client_id: client_id || undefined, payload_base64: toBase64(data), properties };
+    const body = {
+      topic,
+      qos: Number(qos),
+      retain,
+      client_id: client_id || undefined,
+      payload_base64: toBase64(data),
+      properties,
+    };
     const { matched } = await request("messages", { method: "POST", body });
     setResult(`Published ${bytes(data.length)} at ${time(Date.now())}.${matched ? "" : " No subscriber matched."}`);
   });
-  const fields = (/** @type {Field[]} */ list) => html`<${Fields} fields=${list} values=${values} onChange=${setValues} />`;
+  const fields = (/** @type {Field[]} */ list) =>
+    html`<${Fields} fields=${list} values=${values} onChange=${setValues} />`;
   return html`
     <${Card} title="Publish" id="publish" actions=${html`<${Segmented} label="Payload format" options=${FORMATS} value=${values.format} onChange=${convert} />`}>
       <form class="stack" onSubmit=${form.submit}>
-        <div class="inline">${fields([{ name: "topic", label: "Topic", required: true }, QOS_FIELD, { name: "retain", label: "Retain", type: "checkbox" }])}</div>
+        <div class="inline">${
+          fields([{ name: "topic", label: "Topic", required: true }, QOS_FIELD, {
+            name: "retain",
+            label: "Retain",
+            type: "checkbox",
+          }])
+        }</div>
         ${fields([{ name: "payload", label: "Payload", type: "textarea", rows: 4 }])}
         <details><summary>MQTT 5 properties</summary><div class="stack">${fields(PROPERTIES)}</div></details>
         <${SubmitRow} ...${form} label="Publish" needs="operator"><span class="soft" role="status">${result}</span><//>

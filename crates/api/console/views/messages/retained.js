@@ -6,8 +6,8 @@ import { ONCE, useQuery } from "../../api/polling.js";
 import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { Filters } from "../../ui/form.js";
 import { plural, time } from "../../ui/format.js";
-import { ViewMessageButton, payloadPreview } from "../../ui/message.js";
-import { Button, Card, Page, clientLink, code } from "../../ui/parts.js";
+import { payloadPreview, ViewMessageButton } from "../../ui/message.js";
+import { Button, Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html, useEffect } from "../../ui/preact.js";
 import { Store, useStore } from "../../ui/store.js";
 import { pagedTable } from "../../ui/table.js";
@@ -20,7 +20,9 @@ async function clearAll(selection) {
   const controller = new AbortController();
   showForm({
     title: `Clear ${typeof total === "number" ? plural(total, "retained message") : "all matching retained messages"}?`,
-    intro: html`This clears all topics that match ${code(selection.filter)}${prefix}, on every page. It cannot be undone.`,
+    intro: html`This clears all topics that match ${
+      code(selection.filter)
+    }${prefix}, on every page. It cannot be undone.`,
     label: "Clear all",
     danger: true,
     footer: () => html`<${ClearProgress} progress=${progress} controller=${controller} />`,
@@ -31,7 +33,9 @@ async function clearAll(selection) {
         step = await request(`retained${query({ ...selection, cursor: step.cursor })}`, { method: "DELETE" });
         progress.set(progress.value + step.deleted);
       } while (step.cursor && !controller.signal.aborted);
-      return `Cleared ${plural(progress.value, "retained message")}${step.cursor ? ", and stopped before the rest" : ""}.`;
+      return `Cleared ${plural(progress.value, "retained message")}${
+        step.cursor ? ", and stopped before the rest" : ""
+      }.`;
     },
   });
 }
@@ -52,28 +56,40 @@ export function Retained({ params }) {
   const pages = useList("retained", { field: "retained", cursor: "cursor", params: selection, intervalMs: ONCE });
   // A separate request, so that counting neither delays the list nor repeats for each page.
   const total = useQuery(`retained${query({ ...selection, limit: 1, count: true })}`, ONCE).data?.total;
-  const clear = html`<${Button} needs="operator" kind="risky" disabled=${!pages.data || total === 0} onClick=${() => clearAll(selection)}>Clear all<//>`;
-  const filters = [{ name: "filter", label: "Topic filter", placeholder: "#" }, { name: "prefix", label: "Topic starts with" }];
+  const clear = html`<${Button} needs="operator" kind="risky" disabled=${!pages.data || total === 0} onClick=${() =>
+    clearAll(selection)}>Clear all<//>`;
+  const filters = [
+    { name: "filter", label: "Topic filter", placeholder: "#" },
+    { name: "prefix", label: "Topic starts with" },
+  ];
   return html`
     <${Page} title="Retained messages" intro="New subscribers receive the retained message of each matching topic.">
-      <${Card} id="retained" title=${typeof total === "number" ? plural(total, "message") : "Messages"} actions=${clear}>
+      <${Card} id="retained" title=${
+        typeof total === "number" ? plural(total, "message") : "Messages"
+      } actions=${clear}>
         <${Filters} fields=${filters} params=${params} button="Search" />
-        ${pagedTable(pages, {
-          label: "Retained messages",
-          empty: "No retained messages match.",
-          key: (message) => message.topic,
-          columns: [
-            ["Topic", (message) => code(message.topic)],
-            ["QoS", (message) => message.qos],
-            ["Stored", (message) => time(message.stored_at), "nowrap"],
-            ["Publisher", (message) => clientLink(message.client_id)],
-            ["Payload", (message) => payloadPreview(message), "wide"],
-            ["Actions", (message) => html`
+        ${
+          pagedTable(pages, {
+            label: "Retained messages",
+            empty: "No retained messages match.",
+            key: (message) => message.topic,
+            columns: [
+              ["Topic", (message) => code(message.topic)],
+              ["QoS", (message) => message.qos],
+              ["Stored", (message) => time(message.stored_at), "nowrap"],
+              ["Publisher", (message) => clientLink(message.client_id)],
+              ["Payload", (message) => payloadPreview(message), "wide"],
+              [
+                "Actions",
+                (message) => html`
               <${ViewMessageButton} message=${message} />
               <${DeleteButton} needs="operator" label="Clear" done="Cleared" path="retained/${segment(message.topic)}"
-                what="the retained message on ${message.topic}" effect="New subscribers no longer receive it. This cannot be undone." />`, "actions"],
-          ],
-        })}
+                what="the retained message on ${message.topic}" effect="New subscribers no longer receive it. This cannot be undone." />`,
+                "actions",
+              ],
+            ],
+          })
+        }
       <//>
     <//>`;
 }

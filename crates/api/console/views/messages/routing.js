@@ -2,7 +2,7 @@
 
 import { useQuery } from "../../api/polling.js";
 import { number, words } from "../../ui/format.js";
-import { Card, ErrorNotice, Notice, clientLink, code, facts, unansweredNotice } from "../../ui/parts.js";
+import { Card, clientLink, code, ErrorNotice, facts, Notice, unansweredNotice } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 
@@ -26,7 +26,10 @@ const REASONS = {
 };
 
 /** @param {Api.Broadcast} entry */
-const examples = (entry) => entry.examples.map(({ client_id, filter }) => html`<div>${code(filter)} <span class="soft">by</span> ${clientLink(client_id)}</div>`);
+const examples = (entry) =>
+  entry.examples.map(({ client_id, filter }) =>
+    html`<div>${code(filter)} <span class="soft">by</span> ${clientLink(client_id)}</div>`
+  );
 
 export function RoutingCard() {
   const { data, error } = useQuery("routing", INTERVAL_MS);
@@ -36,25 +39,38 @@ export function RoutingCard() {
     <${Card} title="Subscriptions sent to all nodes" id="routing">
       <${ErrorNotice} error=${error} stale />
       ${unansweredNotice(data.unanswered)}
-      ${warn && html`
+      ${
+        warn && html`
         <${Notice} tone="warn">
-          <div>Every node stores and acknowledges ${number(data.broadcast_filters)} filters, so subscribing costs more with each added node.</div>
-          <div>Make the client id the only level that differs between devices, as in ${code("devices/CLIENT_ID/#")}.</div>
-        <//>`}
-      ${facts([
-        ["Filters sent to all nodes", number(data.broadcast_filters)],
-        ["Subscriptions folded into patterns", number(data.folded)],
-        ["In persistent sessions", `${number(data.inbox_broadcast)} sent to all nodes, ${number(data.inbox_folded)} folded`],
-      ])}
-      ${table(data.broadcast, {
-        label: "Reasons",
-        empty: "No connected client has such a subscription.",
-        key: (entry) => entry.reason,
-        columns: [
-          ["Reason", (entry) => REASONS[entry.reason] ?? words(entry.reason)],
-          ["Examples", examples, "wide"],
-          ["Subscriptions", (entry) => number(entry.subscriptions), "number"],
-        ],
-      })}
+          <div>Every node stores and acknowledges ${
+            number(data.broadcast_filters)
+          } filters, so subscribing costs more with each added node.</div>
+          <div>Make the client id the only level that differs between devices, as in ${
+            code("devices/CLIENT_ID/#")
+          }.</div>
+        <//>`
+      }
+      ${
+        facts([
+          ["Filters sent to all nodes", number(data.broadcast_filters)],
+          ["Subscriptions folded into patterns", number(data.folded)],
+          [
+            "In persistent sessions",
+            `${number(data.inbox_broadcast)} sent to all nodes, ${number(data.inbox_folded)} folded`,
+          ],
+        ])
+      }
+      ${
+        table(data.broadcast, {
+          label: "Reasons",
+          empty: "No connected client has such a subscription.",
+          key: (entry) => entry.reason,
+          columns: [
+            ["Reason", (entry) => REASONS[entry.reason] ?? words(entry.reason)],
+            ["Examples", examples, "wide"],
+            ["Subscriptions", (entry) => number(entry.subscriptions), "number"],
+          ],
+        })
+      }
     <//>`;
 }

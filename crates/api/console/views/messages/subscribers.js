@@ -6,7 +6,7 @@ import { useQuery } from "../../api/polling.js";
 import { SEARCH_MS, sortingOf } from "../../api/search.js";
 import { Filters } from "../../ui/form.js";
 import { duration, number, plural } from "../../ui/format.js";
-import { Card, Page, badge, clientLink, code, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { badge, Card, clientLink, code, Page, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable, table } from "../../ui/table.js";
 
@@ -24,24 +24,30 @@ const FILTERS = [
 export function Subscriptions({ params }) {
   const sorting = sortingOf(params, "filter", { "Topic filter": "filter", "Client id": "client_id" });
   const { text, topic, filter, sort, order } = params;
-  const pages = useList("search/subscriptions", { field: "subscriptions", params: { text, topic, filter, sort, order }, intervalMs: SEARCH_MS });
+  const pages = useList("search/subscriptions", {
+    field: "subscriptions",
+    params: { text, topic, filter, sort, order },
+    intervalMs: SEARCH_MS,
+  });
   return html`
     <${Page} title="Subscriptions" intro="The subscriptions of all clients, including offline ones with a persistent session.">
       <${Card}>
         <${Filters} fields=${FILTERS} params=${params} />
-        ${pagedTable(pages, {
-          label: "Subscriptions",
-          noun: "subscription",
-          empty: "No subscriptions match.",
-          sorting,
-          columns: [
-            ["Topic filter", (one) => html`${code(one.filter)} ${!one.active && badge("bad", "Suspended")}`, "wide"],
-            ["Client id", (one) => clientLink(one.client_id)],
-            ["Node", (one) => one.node ?? badge("plain", "Offline")],
-            ["QoS", (one) => one.qos],
-            ["Condition", (one) => code(one.where)],
-          ],
-        })}
+        ${
+          pagedTable(pages, {
+            label: "Subscriptions",
+            noun: "subscription",
+            empty: "No subscriptions match.",
+            sorting,
+            columns: [
+              ["Topic filter", (one) => html`${code(one.filter)} ${!one.active && badge("bad", "Suspended")}`, "wide"],
+              ["Client id", (one) => clientLink(one.client_id)],
+              ["Node", (one) => one.node ?? badge("plain", "Offline")],
+              ["QoS", (one) => one.qos],
+              ["Condition", (one) => code(one.where)],
+            ],
+          })
+        }
       <//>
     <//>`;
 }
@@ -52,23 +58,42 @@ export function SlowSubscribers({ params }) {
   return html`
     <${Page} title="Slow subscribers" intro="The delay is the longest time that a connected client has needed to consume its backlog, now or in the last minute.">
       <${Card}>
-        <${Filters} fields=${[{ name: "min_delay_ms", label: "Minimum delay (ms)", type: "number", min: 1, placeholder: "500" }]} params=${params} />
-        ${whenLoaded(loaded, ({ subscribers, total, unanswered }) => html`
+        <${Filters} fields=${[{
+          name: "min_delay_ms",
+          label: "Minimum delay (ms)",
+          type: "number",
+          min: 1,
+          placeholder: "500",
+        }]} params=${params} />
+        ${
+          whenLoaded(loaded, ({ subscribers, total, unanswered }) => html`
           ${unansweredNotice(unanswered)}
-          ${total > 0 && html`<b class="total">${total > subscribers.length && `The slowest ${subscribers.length} of `}${plural(total, "slow subscriber")}</b>`}
-          ${table(subscribers, {
-            label: "Slow subscribers",
-            empty: "No slow subscribers.",
-            key: (one) => `${one.node}/${one.client_id}`,
-            columns: [
-              ["Client id", (one) => clientLink(one.client_id)],
-              ["Node", (one) => one.node],
-              ["Delay", ({ delay_ms }) => (delay_ms < PRECISE_MS_MAX ? `${number(delay_ms)} ms` : duration(delay_ms)), "number"],
-              ["Queued", (one) => number(one.queued_messages), "number"],
-              ["In flight", (one) => number(one.in_flight), "number"],
-              ["Dropped", (one) => number(one.dropped_messages), "number"],
-            ],
-          })}`)}
+          ${
+            total > 0
+            && html`<b class="total">${total > subscribers.length && `The slowest ${subscribers.length} of `}${
+              plural(total, "slow subscriber")
+            }</b>`
+          }
+          ${
+            table(subscribers, {
+              label: "Slow subscribers",
+              empty: "No slow subscribers.",
+              key: (one) => `${one.node}/${one.client_id}`,
+              columns: [
+                ["Client id", (one) => clientLink(one.client_id)],
+                ["Node", (one) => one.node],
+                [
+                  "Delay",
+                  ({ delay_ms }) => (delay_ms < PRECISE_MS_MAX ? `${number(delay_ms)} ms` : duration(delay_ms)),
+                  "number",
+                ],
+                ["Queued", (one) => number(one.queued_messages), "number"],
+                ["In flight", (one) => number(one.in_flight), "number"],
+                ["Dropped", (one) => number(one.dropped_messages), "number"],
+              ],
+            })
+          }`)
+        }
       <//>
     <//>`;
 }

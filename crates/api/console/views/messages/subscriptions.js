@@ -4,7 +4,7 @@ import { useList } from "../../api/paging.js";
 import { href } from "../../router.js";
 import { Filters } from "../../ui/form.js";
 import { number } from "../../ui/format.js";
-import { Card, Page, badge, clientLink, code } from "../../ui/parts.js";
+import { badge, Card, clientLink, code, Page } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
 import { RoutingCard } from "./routing.js";
@@ -19,15 +19,24 @@ export function Topics({ params }) {
       <${RoutingCard} />
       <${Card}>
         <${Filters} fields=${[{ name: "prefix", label: "Topic filter starts with" }]} params=${params} />
-        ${pagedTable(pages, {
-          label: "Topics",
-          empty: "No subscriptions match.",
-          columns: [
-            ["Topic filter", (topic) => html`<a class="id" href=${href("subscriptions", "", { filter: topic.filter })}>${topic.filter}</a> ${topic.condition_id && badge("plain", "With condition")}`, "wide"],
-            ["Nodes", (topic) => topic.nodes.join(", ")],
-            ["Subscriptions", (topic) => number(topic.subscriptions), "number"],
-          ],
-        })}
+        ${
+          pagedTable(pages, {
+            label: "Topics",
+            empty: "No subscriptions match.",
+            columns: [
+              [
+                "Topic filter",
+                (topic) =>
+                  html`<a class="id" href=${href("subscriptions", "", { filter: topic.filter })}>${topic.filter}</a> ${
+                    topic.condition_id && badge("plain", "With condition")
+                  }`,
+                "wide",
+              ],
+              ["Nodes", (topic) => topic.nodes.join(", ")],
+              ["Subscriptions", (topic) => number(topic.subscriptions), "number"],
+            ],
+          })
+        }
       <//>
     <//>`;
 }
@@ -35,9 +44,16 @@ export function Topics({ params }) {
 /** @param {Api.SharedGroup} group */
 function members({ group, filter, members: all, more_members }) {
   return html`
-    ${all.slice(0, MEMBERS_SHOWN_MAX).map(({ client_id, node, connected, lag }) => html`
-      <div>${clientLink(client_id)} <span class="soft">${connected ? `on ${node}` : "offline"}, lag ${number(lag)}</span></div>`)}
-    ${(more_members || all.length > MEMBERS_SHOWN_MAX) && html`<a href=${href("subscriptions", "", { filter: `$share/${group}/${filter}` })}>All members</a>`}`;
+    ${
+      all.slice(0, MEMBERS_SHOWN_MAX).map(({ client_id, node, connected, lag }) => html`
+      <div>${clientLink(client_id)} <span class="soft">${connected ? `on ${node}` : "offline"}, lag ${
+        number(lag)
+      }</span></div>`)
+    }
+    ${
+      (more_members || all.length > MEMBERS_SHOWN_MAX)
+      && html`<a href=${href("subscriptions", "", { filter: `$share/${group}/${filter}` })}>All members</a>`
+    }`;
 }
 
 /** @param {Route} route */
@@ -47,11 +63,18 @@ export function SharedGroups({ params }) {
     <${Page} title="Shared groups" intro="Each message goes to one member of a group. Lag counts the messages that wait.">
       <${Card}>
         <${Filters} fields=${[{ name: "prefix", label: "Group starts with" }]} params=${params} />
-        ${pagedTable(pages, {
-          label: "Shared groups",
-          empty: "No shared subscriptions match.",
-          columns: [["Group", (one) => one.group], ["Topic filter", (one) => code(one.filter)], ["Members", members], ["Lag", (one) => number(one.lag), "number"]],
-        })}
+        ${
+          pagedTable(pages, {
+            label: "Shared groups",
+            empty: "No shared subscriptions match.",
+            columns: [
+              ["Group", (one) => one.group],
+              ["Topic filter", (one) => code(one.filter)],
+              ["Members", members],
+              ["Lag", (one) => number(one.lag), "number"],
+            ],
+          })
+        }
       <//>
     <//>`;
 }

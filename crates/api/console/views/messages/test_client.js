@@ -4,8 +4,8 @@ import { query } from "../../api/http.js";
 import { useLog, useStream } from "../../api/streams.js";
 import { Fields, QOS_FIELD } from "../../ui/fields.js";
 import { preciseTime } from "../../ui/format.js";
-import { FORMATS, ViewMessageButton, payloadPreview } from "../../ui/message.js";
-import { Button, Card, Empty, Page, Segmented, badge, code } from "../../ui/parts.js";
+import { FORMATS, payloadPreview, ViewMessageButton } from "../../ui/message.js";
+import { badge, Button, Card, code, Empty, Page, Segmented } from "../../ui/parts.js";
 import { html, useState } from "../../ui/preact.js";
 import { logControls, streamStatus } from "../../ui/stream_status.js";
 import { table } from "../../ui/table.js";
@@ -36,33 +36,47 @@ export function TestClient({ params }) {
     event.preventDefault();
     setSubscriptions([...without(values.filter), values]);
   };
-  const formats = html`<${Segmented} label="Show payloads as" options=${FORMATS.filter(([name]) => name !== "json")} value=${format} onChange=${setFormat} />`;
+  const formats = html`<${Segmented} label="Show payloads as" options=${
+    FORMATS.filter(([name]) => name !== "json")
+  } value=${format} onChange=${setFormat} />`;
   return html`
     <${Page} title="Test client" intro="Publishes real messages, without a policy check. Subscriptions end when you leave the page.">
       <div class="columns">
         <${Card} title="Subscribe" id="subscribe">
           <form class="inline" onSubmit=${subscribe}>
-            <${Fields} fields=${[{ name: "filter", label: "Topic filter", required: true, placeholder: "sensors/#" }, QOS_FIELD]} values=${values} onChange=${setValues} />
-            <${Button} type="submit" kind="primary" needs="operator" disabled=${subscriptions.length >= SUBSCRIPTIONS_MAX}>Subscribe<//>
+            <${Fields} fields=${[
+              { name: "filter", label: "Topic filter", required: true, placeholder: "sensors/#" },
+              QOS_FIELD,
+            ]} values=${values} onChange=${setValues} />
+            <${Button} type="submit" kind="primary" needs="operator" disabled=${
+              subscriptions.length >= SUBSCRIPTIONS_MAX
+            }>Subscribe<//>
           </form>
-          ${subscriptions.map((one) => html`<${Subscription} key=${one.filter} ...${one} onMessage=${log.add} onRemove=${() => setSubscriptions(without(one.filter))} />`)}
+          ${
+            subscriptions.map((one) =>
+              html`<${Subscription} key=${one.filter} ...${one} onMessage=${log.add} onRemove=${() =>
+                setSubscriptions(without(one.filter))} />`
+            )
+          }
           ${subscriptions.length === 0 && html`<${Empty}>Subscribe to up to ${SUBSCRIPTIONS_MAX} filters.<//>`}
         <//>
         <${PublishForm} />
       </div>
       <${Card} title="Received" id="received" actions=${[logControls(log), formats]}>
-        ${table(log.entries, {
-          label: "Received messages",
-          empty: "No messages yet.",
-          key: (message) => message.serial,
-          columns: [
-            ["Time", (message) => preciseTime(message.at), "nowrap"],
-            ["Topic", (message) => html`${code(message.topic)} ${message.retain && badge("plain", "Retained")}`],
-            ["QoS", (message) => message.qos],
-            ["Payload", (message) => payloadPreview(message, format), "wide"],
-            ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
-          ],
-        })}
+        ${
+          table(log.entries, {
+            label: "Received messages",
+            empty: "No messages yet.",
+            key: (message) => message.serial,
+            columns: [
+              ["Time", (message) => preciseTime(message.at), "nowrap"],
+              ["Topic", (message) => html`${code(message.topic)} ${message.retain && badge("plain", "Retained")}`],
+              ["QoS", (message) => message.qos],
+              ["Payload", (message) => payloadPreview(message, format), "wide"],
+              ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
+            ],
+          })
+        }
       <//>
     <//>`;
 }
