@@ -258,7 +258,8 @@ mod tests {
     #[test]
     fn each_file_of_the_folder_is_served_and_no_other() {
         let mut there = BTreeSet::from_iter(files_under("/console"));
-        there.retain(|path| !path.ends_with(".d.ts") && !path.ends_with("/README.md"));
+        let is_for_tools = |path: &str| [".d.ts", "/README.md", "/dprint.json"].iter().any(|end| path.ends_with(end));
+        there.retain(|path| !is_for_tools(path));
         let served: BTreeSet<String> = FILES.iter().map(|(path, ..)| (*path).to_owned()).collect();
         assert_eq!(there, served);
     }
