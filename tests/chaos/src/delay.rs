@@ -3,7 +3,7 @@
 
 use crate::packets::QUEUE;
 use nfq::{Message, Queue, Verdict};
-use rand::Rng;
+use rand::RngExt;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io::ErrorKind;

@@ -2,7 +2,7 @@
 
 use crate::history::{Nanos, Op, Outcome};
 use crate::workers::{FINISH, HOLDERS, PING_EVERY, RUN, SETTLE, Shared, key, slot, wait};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, SERVER_CERTIFICATE, Version, kind, user_connect};
 use std::sync::PoisonError;

@@ -5,7 +5,7 @@ use crate::devices::{self, Audience};
 use crate::history::{MessageLine, Nanos, Op, Operation, Outcome};
 use crate::holders::{Held, Holder};
 use crate::workers::{FINISH, PING_EVERY, RUN, SETTLE, Shared, wait};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::mqtt::{Arrival, Packet, kind};
 use std::collections::BTreeMap;

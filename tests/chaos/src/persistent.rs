@@ -5,7 +5,7 @@ use crate::devices::{self, Audience};
 use crate::history::{MessageLine, Op, Operation, Outcome};
 use crate::holders::{Held, Holder};
 use crate::workers::{FINISH, RUN, Shared, wait};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::mqtt::{Arrival, Packet, Publish, Version, kind, packet, subscribe, user_connect};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 //! the choice must follow the placement, or the fault would miss the groups that it is meant to disturb.
 
 use crate::admin;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::cluster::READY_WITHIN;
 use rollcall_test_cluster::{Cluster, deadline};

@@ -2,7 +2,7 @@
 
 use crate::history::{Nanos, Op, Operation, Outcome, Recorder};
 use crate::placement::REPLICAS;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rollcall_test_cluster::config::Addresses;
 use rollcall_test_cluster::deadline;

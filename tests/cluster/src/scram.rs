@@ -1,7 +1,7 @@
 //! A client's part of SCRAM-SHA-256 (RFC 5802, RFC 7677), to prove a password without sending it.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use pbkdf2::pbkdf2_hmac;
 use sha2::{Digest, Sha256};
 

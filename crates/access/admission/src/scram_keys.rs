@@ -1,8 +1,8 @@
 //! Derives the keys that are stored for SCRAM-SHA-256 (RFC 5802, 3).
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use pbkdf2::pbkdf2_hmac;
-use rand::RngCore;
+use rand::Rng;
 use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
 use sha2::{Digest, Sha256};
 

@@ -3,7 +3,7 @@
 //! The signature covers `sr` and `se` as they were sent, because the URL encoders of different languages disagree.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use percent_encoding::percent_decode_str;
 use rollcall_contracts::DEVICE_TOKEN_PREFIX;
 use sha2::Sha256;

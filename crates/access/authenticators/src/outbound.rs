@@ -35,7 +35,7 @@ pub(crate) fn client(tls: &OutboundTls, proxies: &Proxies, within: RequestTimeou
     let choose_proxy = move |url: &Url| route(&proxies, url).proxy().map(Proxy::reveal_url);
 
     let builder = Client::builder()
-        .use_preconfigured_tls(config)
+        .tls_backend_preconfigured(config)
         .redirect(Policy::none())
         .no_proxy()
         .proxy(reqwest::Proxy::custom(choose_proxy))

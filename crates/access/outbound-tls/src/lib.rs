@@ -6,10 +6,12 @@
 
 pub mod certificate_error;
 mod files;
+mod provider;
 mod verifier;
 mod version_one;
 
 pub use files::{PasswordFile, PemInput, TlsFiles, TlsPem};
+pub use provider::crypto_provider;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_text_files::{Pem, PemError};
@@ -109,7 +111,7 @@ impl ClientTls {
         let authorities = authorities.map(Certificates::parse).transpose();
         let authorities = authorities.map_err(|error| TlsError::Authorities(error.to_string()))?;
         let roots = root_store(authorities.as_ref()).map_err(|error| TlsError::Authorities(error.to_string()))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let roots = Arc::new(roots);
         let standard = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
         let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {

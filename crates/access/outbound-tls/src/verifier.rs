@@ -145,7 +145,7 @@ mod tests {
     }
 
     fn handshake(trusted: &Certificate, presented: &Certificate, key: &KeyPair) -> Result<(), Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::crypto_provider();
         let key = provider.key_provider.load_private_key(PrivateKeyDer::Pkcs8(key.serialize_der().into())).unwrap();
         let identity = SingleCertAndKey::from(CertifiedKey::new(vec![presented.der().clone()], key));
         let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();

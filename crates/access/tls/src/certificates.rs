@@ -19,7 +19,7 @@ use rollcall_contracts::ClientCertificate;
 use rollcall_reload::{Reloader, Watched};
 use rustls::{
     ServerConfig,
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, UnixTime},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -69,7 +69,7 @@ impl Certificates {
     }
 
     fn load_entries(files: Vec<CertificateFiles>) -> Result<Self, String> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = crate::crypto_provider();
         let loaded = Arc::new(ArcSwap::from_pointee(LoadedCertificates::from_entries(Vec::new(), &[], &provider)?));
 
         let builder = || {

@@ -5,10 +5,7 @@ use crate::{authorities::verifier, issuers::fixed_serial, names::attribute_text}
 use rollcall_cluster::{CertificateFields, IssuedSerial, IssuerId};
 use rollcall_contracts::{ClientCertificate, FINGERPRINT_BYTES};
 use rollcall_text_files::Pem;
-use rustls::{
-    crypto::ring,
-    pki_types::{CertificateDer, UnixTime},
-};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use sha2::{Digest, Sha256};
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -113,7 +110,7 @@ pub fn parse_uploaded_certificate(pem: &str) -> Option<UploadedCertificate> {
 /// time, and may use version 1: the listener decides whether to accept it.
 #[must_use]
 pub fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crate::crypto_provider();
     let authority = CertificateDer::from(authority.to_vec());
     let Ok(Some(verifier)) = verifier(std::slice::from_ref(&authority), &provider) else { return false };
     let certificate = CertificateDer::from(certificate.to_vec());

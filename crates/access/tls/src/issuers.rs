@@ -6,10 +6,7 @@ use crate::{
     version_1::is_signed,
 };
 use rollcall_cluster::{IssuedSerial, IssuerId, SERIAL_BYTES, Serial};
-use rustls::{
-    crypto::ring,
-    pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer},
-};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
 use sha2::{Digest, Sha256};
 use x509_parser::{parse_x509_certificate, prelude::AlgorithmIdentifier};
 
@@ -56,7 +53,7 @@ impl KnownIssuer {
 /// Returns the supported algorithms that have this OID.
 pub(crate) fn implementations(algorithm: &AlgorithmIdentifier<'_>) -> Vec<&'static dyn SignatureVerificationAlgorithm> {
     let oid = algorithm.algorithm.as_bytes();
-    let mut supported = ring::default_provider().signature_verification_algorithms.all.to_vec();
+    let mut supported = crate::crypto_provider().signature_verification_algorithms.all.to_vec();
     // The identifier starts with the tag and the length of its OID.
     supported.retain(|one| one.signature_alg_id().get(2..).is_some_and(|id| id.starts_with(oid)));
     supported

@@ -5,7 +5,6 @@ use rollcall_reload::{Purpose, check_certificate};
 use rustls::{
     CertificateError, Error, RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier as _},
-    crypto::ring,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::sync::Arc;
@@ -97,7 +96,7 @@ pub fn check_node_certificate(chain: &[Vec<u8>], authorities: &[Vec<u8>], host: 
     let mut authorities: Vec<_> = authorities.iter().cloned().map(CertificateDer::from).collect();
     authorities.retain(|authority| roots.add(authority.clone()).is_ok());
 
-    let provider = Arc::new(ring::default_provider());
+    let provider = crate::crypto_provider();
     let now = UnixTime::now();
     let of_clients = verifier(&authorities, &provider)?.ok_or("ca_file has no usable CA")?;
     of_clients.verify(leaf, intermediates, now, false).map_err(|error| explain(&error, host))?;

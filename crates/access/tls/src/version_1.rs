@@ -137,11 +137,8 @@ fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use crate::{authorities::verifier, client::parse_certificate, explain::explain_handshake_error};
-    use rustls::{
-        crypto::ring,
-        pki_types::{CertificateDer, UnixTime, pem::PemObject},
-    };
-    use std::{sync::Arc, time::Duration};
+    use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject};
+    use std::time::Duration;
 
     /// A CA, the same CA with name constraints, a CA of the same name with another key, a version 1 certificate from
     /// the first, and one signed with SHA-1.
@@ -151,7 +148,7 @@ mod tests {
     }
 
     fn verify(ca: &CertificateDer<'static>, device: &[u8], at_s: u64, accepts_v1: bool) -> Result<(), String> {
-        let trusted = verifier(std::slice::from_ref(ca), &Arc::new(ring::default_provider())).unwrap().unwrap();
+        let trusted = verifier(std::slice::from_ref(ca), &crate::crypto_provider()).unwrap().unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs(at_s));
         trusted.verify(&device.into(), &[], now, accepts_v1).map_err(|error| explain_handshake_error(&error))
     }

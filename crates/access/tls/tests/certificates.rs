@@ -9,7 +9,6 @@ use rollcall_tls::{
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, ServerConnection, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
 };
 use std::{
@@ -121,7 +120,7 @@ impl ServerCertVerifier for TrustAll {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider().signature_verification_algorithms.supported_schemes()
+        rollcall_tls::crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -142,7 +141,7 @@ fn shake(
     name: &str,
     identity: Option<Identity>,
 ) -> Result<(CertificateDer<'static>, Result<AdmittedClient, ClientRefused>), Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(TrustAll));

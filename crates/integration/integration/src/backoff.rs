@@ -1,6 +1,6 @@
 //! The delays between attempts to use an external system.
 
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use std::time::Duration;
 
 const FIRST_DELAY: Duration = Duration::from_millis(100);

@@ -41,6 +41,7 @@ fn run_once(arguments: &ServerArguments) -> Result<ShutdownOutcome, Failure> {
     }
     // Set the default for TLS configurations that specify no crypto provider. An error means that a default is already
     // set.
+    #[expect(deprecated, reason = "TLS uses ring, which has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(replication_threads())

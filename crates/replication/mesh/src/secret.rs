@@ -5,8 +5,8 @@
 //! is included, so a proof for one node is invalid on any other. Traffic is not encrypted: an attacker who can modify
 //! it can hijack an authenticated connection. Only TLS prevents that.
 
-use hmac::{Hmac, Mac};
-use rand::RngCore as _;
+use hmac::{Hmac, KeyInit as _, Mac};
+use rand::Rng as _;
 use rollcall_proto::{Claim, PROTOCOL_VERSION, Welcome};
 use sha2::{Digest as _, Sha256};
 

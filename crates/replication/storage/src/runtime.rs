@@ -6,7 +6,7 @@ mod watch;
 
 use crate::timer::sleep_coarsely;
 use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime, rt::Select4};
-use openraft_rand::{SeedableRng as _, rngs::SmallRng};
+use rand::{SeedableRng as _, rngs::SmallRng};
 use std::{
     future::{Future, poll_fn},
     pin::pin,

@@ -7,7 +7,7 @@ use super::{
     target::{Server, TlsArguments},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use rollcall_client::http::encode_segment;
 use rollcall_client::mqtt::{Connect, ConnectError, MqttConnection, Version, subscribe};
 use rollcall_platform::open_files;

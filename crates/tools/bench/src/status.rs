@@ -13,7 +13,7 @@ use super::{
     target::Server,
 };
 use crate::process_usage::Usage;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use rollcall_client::http::{ExchangeError, HttpConnection, HttpUrl};
 use rollcall_platform::open_files;
 use rollcall_terminal::failure::Failure;

@@ -5,7 +5,7 @@ use crate::{port::Port, web_tls};
 use rollcall_outbound_tls::ClientTls;
 use rollcall_terminal::failure::Failure;
 use std::{io::ErrorKind, path::Path, time::Duration};
-use ureq::{Agent, config::Config};
+use ureq::{Agent, config::Config, tls::TlsConfig};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Timeout {
@@ -38,6 +38,9 @@ pub(crate) fn build(url: &str, ca_file: Option<&Path>, timeout: Timeout) -> Resu
 pub(crate) fn config(timeout: Timeout) -> Config {
     // Ignore proxy settings: cluster nodes are contacted directly, and the demo's nodes are on loopback.
     let config = Agent::config_builder().http_status_as_error(false).proxy(None).max_redirects(0);
+
+    let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(rollcall_outbound_tls::crypto_provider());
+    let config = config.tls_config(tls.build());
 
     match timeout {
         Timeout::Total(limit) => config.timeout_global(Some(limit)).build(),

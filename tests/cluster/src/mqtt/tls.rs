@@ -48,6 +48,7 @@ pub fn client_config(authority: &str, identity: Option<&Identity>) -> Result<Cli
     let mut roots = RootCertStore::empty();
     let authority = CertificateDer::from_pem_slice(authority.as_bytes()).map_err(|error| error.to_string())?;
     roots.add(authority).map_err(|error| error.to_string())?;
+    #[expect(deprecated, reason = "TLS uses ring, which has no post-quantum key exchange")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?

@@ -4,7 +4,7 @@
 //! hash needs no salt or key stretching.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use rand::RngCore as _;
+use rand::Rng as _;
 use rollcall_cluster::TOKEN_HASH_BYTES;
 use rollcall_contracts::IssuedToken;
 use sha2::{Digest as _, Sha256};

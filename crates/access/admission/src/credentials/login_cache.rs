@@ -4,7 +4,7 @@
 //! attackers cannot construct collisions, and no password is stored.
 
 use parking_lot::RwLock;
-use rand::RngCore;
+use rand::Rng;
 use siphasher::sip128::{Hasher128 as _, SipHasher24};
 use std::{
     collections::{HashMap, VecDeque},

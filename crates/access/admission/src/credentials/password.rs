@@ -1,11 +1,8 @@
 //! Password hashes: argon2id (RFC 9106) in PHC string form. Imported users may still have a foreign hash.
 
-use argon2::{
-    Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version,
-    password_hash::{Error as PhcError, SaltString},
-};
+use argon2::{Algorithm, Argon2, Params, PasswordHasher, PasswordVerifier, Version, password_hash::Error as PhcError};
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
-use rand::RngCore;
+use rand::Rng;
 use rollcall_cluster::foreign_hash;
 use rollcall_passwords::ForeignHash;
 use std::sync::LazyLock;
@@ -35,11 +32,10 @@ pub struct HashError(String);
 pub fn hash_password(password: &[u8]) -> Result<String, HashError> {
     let mut salt = [0_u8; SALT_BYTES];
     rand::rng().fill_bytes(&mut salt);
-    let salt = SaltString::encode_b64(&salt).map_err(|error| HashError(error.to_string()))?;
     let params =
         Params::new(HASH_MEMORY_KIB, HASH_PASSES, HASH_LANES, None).map_err(|error| HashError(error.to_string()))?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-    let hash = argon2.hash_password(password, &salt).map_err(|error| HashError(error.to_string()))?;
+    let hash = argon2.hash_password_with_salt(password, &salt).map_err(|error| HashError(error.to_string()))?;
     Ok(hash.to_string())
 }
 
@@ -76,10 +72,9 @@ pub(crate) fn verify(password: &[u8], stored: &str) -> bool {
 }
 
 fn verify_native(password: &[u8], stored: &str) -> bool {
-    let verdict = PasswordHash::new(stored).and_then(|hash| Argon2::default().verify_password(password, &hash));
-    match verdict {
+    match Argon2::default().verify_password(password, stored) {
         Ok(()) => true,
-        Err(PhcError::Password) => false,
+        Err(PhcError::PasswordInvalid) => false,
         Err(error) => {
             tracing::error!(%error, "a stored password hash cannot be verified");
             false

@@ -12,7 +12,7 @@ use crate::{Admission, accounts::contract_role, metrics::AuthenticatorMetrics};
 use async_trait::async_trait;
 use messages::{ClientFinal, ClientFirst};
 use metrics::{Counter, counter, describe_counter};
-use rand::RngCore;
+use rand::Rng;
 use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
 use rollcall_contracts::{
     Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator,

@@ -2,7 +2,7 @@
 
 use crate::users::{HERE, Users, admission};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use pbkdf2::pbkdf2_hmac;
 use rollcall_admission::{Admission, AdmissionConfig, ScramSha256, derive_scram_keys};
 use rollcall_cluster::Role;

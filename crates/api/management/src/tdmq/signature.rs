@@ -1,7 +1,7 @@
 //! Verifies `TC3-HMAC-SHA256` signatures.
 
 use super::error::ApiError;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
@@ -68,7 +68,7 @@ impl<'r> SignedRequest<'r> {
             return failure("the credential scope must be the UTC date of X-TC-Timestamp and the service mqtt");
         }
         let is_unsigned = headers("x-tc-content-sha256") == Some(UNSIGNED_PAYLOAD);
-        let payload_hash = Sha256::digest(if is_unsigned { UNSIGNED_PAYLOAD.as_bytes() } else { body });
+        let payload_hash = sha256_hex(if is_unsigned { UNSIGNED_PAYLOAD.as_bytes() } else { body });
         let lines_with = |host: &str| -> String {
             let value = |name: &str| if name == "host" { host } else { headers(name).unwrap_or_default().trim() };
             self.signed_headers.split(';').map(|name| format!("{name}:{}\n", value(name))).collect()
@@ -82,8 +82,8 @@ impl<'r> SignedRequest<'r> {
             Some(mac(&key, part)?.finalize().into_bytes().to_vec())
         });
         let matches = |lines: &String| {
-            let request_hash = Sha256::digest(format!("POST\n/\n\n{lines}\n{}\n{payload_hash:x}", self.signed_headers));
-            let text = format!("{ALGORITHM}\n{}\n{}\n{request_hash:x}", self.timestamp, scope.join("/"));
+            let request_hash = sha256_hex(format!("POST\n/\n\n{lines}\n{}\n{payload_hash}", self.signed_headers));
+            let text = format!("{ALGORITHM}\n{}\n{}\n{request_hash}", self.timestamp, scope.join("/"));
             key.as_ref().and_then(|key| mac(key, &text)).is_some_and(|mac| mac.verify_slice(&self.signature).is_ok())
         };
         // The scheme signs header values in lower case, but some SDKs sign them as they are.
@@ -104,6 +104,10 @@ impl<'r> SignedRequest<'r> {
             )),
         }
     }
+}
+
+fn sha256_hex(data: impl AsRef<[u8]>) -> String {
+    Sha256::digest(data).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn mac(key: &[u8], text: &str) -> Option<Hmac<Sha256>> {

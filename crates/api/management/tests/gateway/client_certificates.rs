@@ -72,7 +72,7 @@ impl Secured {
     fn connect(&self, to: Option<SocketAddr>, device: Option<&str>) -> Asking {
         let mut roots = RootCertStore::empty();
         roots.add(self.works.der().clone()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots);

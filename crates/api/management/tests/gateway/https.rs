@@ -57,7 +57,7 @@ fn start_with(config: GatewayConfig) -> Secured {
 fn client(secured: &Secured, version: &'static SupportedProtocolVersion, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(secured.certificate.clone()).unwrap();
-    let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider())
         .with_protocol_versions(&[version])
         .unwrap()
         .with_root_certificates(roots)

@@ -52,7 +52,11 @@ impl Client {
         let url = Url::parse(&settings.url).map_err(|error| ConnectorError::new(format!("url is invalid: {error}")))?;
         let timeout = Duration::from_millis(settings.timeout_ms.into());
         let (headers, mut secrets) = configured_headers(settings, context)?;
+
+        // Without settings of ours, reqwest loads the system's certificates even for plain HTTP, and fails if there are none.
+        let tls = settings.tls.clone().filter(|_| target.tls).unwrap_or_default();
         let mut builder = reqwest::Client::builder()
+            .tls_backend_preconfigured(context.tls(&tls)?.config)
             .no_proxy()
             .redirect(Policy::none())
             .http1_only()
@@ -60,9 +64,6 @@ impl Client {
             .default_headers(headers)
             .connect_timeout(timeout.min(CONNECT_TIMEOUT_MAX))
             .pool_idle_timeout(POOL_IDLE_TIMEOUT);
-        if target.tls {
-            builder = builder.use_preconfigured_tls(context.tls(&settings.tls.clone().unwrap_or_default())?.config);
-        }
         let failed = |error| ConnectorError::new(format!("cannot create the HTTP client: {}", explain(&error)));
 
         let route = context.proxies.route(target.tls, &target.host, target.port);

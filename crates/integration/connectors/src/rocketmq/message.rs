@@ -46,7 +46,9 @@ fn key_or_hash(key: &str, bytes_max: usize) -> String {
     if key.len() <= bytes_max && !key.trim().is_empty() && !key.contains(char::is_control) {
         return key.to_owned();
     }
-    format!("sha1-{:x}", Sha1::digest(key))
+
+    let hash: String = Sha1::digest(key).iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("sha1-{hash}")
 }
 
 fn properties(record: &SinkRecord) -> BTreeMap<String, String> {

@@ -1,6 +1,6 @@
 //! Signs requests with the scheme `MQv2-HMAC-SHA1`.
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 use time::UtcDateTime;
 
@@ -18,7 +18,9 @@ impl Signer {
     /// Returns the `authorization` header for a request with this `x-mq-date-time`.
     pub(super) fn authorization(&self, date_time: &str) -> String {
         let signature = self.mac.clone().chain_update(date_time).finalize().into_bytes();
-        format!("MQv2-HMAC-SHA1 Credential={}, SignedHeaders=x-mq-date-time, Signature={signature:X}", self.access_key)
+        let signature: String = signature.iter().map(|byte| format!("{byte:02X}")).collect();
+
+        format!("MQv2-HMAC-SHA1 Credential={}, SignedHeaders=x-mq-date-time, Signature={signature}", self.access_key)
     }
 }
 

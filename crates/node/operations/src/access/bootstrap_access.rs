@@ -67,7 +67,7 @@ fn required_password(user: &BootstrapUser) -> Result<&Secret, StartError> {
 }
 
 fn random_password() -> String {
-    use rand::Rng as _;
+    use rand::RngExt as _;
     const LETTERS: &[u8] = b"abcdefghjkmnpqrstuvwxyzABCDEFGHJKMNPQRSTUVWXYZ23456789";
     let mut random = rand::rng();
     (0..20).map(|_| char::from(LETTERS[random.random_range(0..LETTERS.len())])).collect()

@@ -6,7 +6,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rollcall_admission::{Admission, HashError, derive_scram_keys, hash_password, issue_token};
 use rollcall_broker::Broker;
 use rollcall_cluster::{

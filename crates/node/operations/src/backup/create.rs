@@ -4,7 +4,7 @@
 use crate::backup::{in_transit, restore::RestoreJob};
 use async_trait::async_trait;
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rollcall_backup::{BackupHeader, BackupWriter};
 use rollcall_contracts::{
     BackupError, Backups, ChunkStream, RestoreError, RestoreOptions, RestoreSummary, StatusError, StreamTruncated,

@@ -15,7 +15,7 @@ use crate::backup::{
     upload::{PartStream, decode_blocking},
     warnings,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use rollcall_backup::{BackupHeader, BackupPart};
 use rollcall_cluster::{
     Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, LivenessChange, RestoreStep,

@@ -140,7 +140,7 @@ fn take_from_fullest(mut excess: Counts, limit: usize) -> Counts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
     const UNEVEN: &[usize] = &[1260, 10, 725];
 

@@ -32,6 +32,7 @@ impl Server {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("ca.pem"), format!("\u{feff}{}", generated.cert.pem())).unwrap();
         let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
+        #[expect(deprecated, reason = "TLS uses ring, which has no post-quantum key exchange")]
         let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = Arc::new(builder.with_single_cert(vec![generated.cert.der().clone()], key).unwrap());

@@ -18,7 +18,7 @@ use crate::{
         padding,
     },
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use rollcall_contracts::WhenWoken;
 use rollcall_proto::{FrameBatch, mesh_client::MeshClient};
 use rollcall_types::NodeId;

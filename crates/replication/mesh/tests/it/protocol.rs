@@ -2,7 +2,7 @@
 
 use crate::nodes::{ECHO, FACTS, Node, WITHIN, within};
 use bytes::Bytes;
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rollcall_contracts::CallError;
 use rollcall_mesh::SNAPSHOT_CHUNK_BYTES_MAX;
 use rollcall_proto::{

@@ -1,6 +1,6 @@
 //! A wire between a dialler and a node that records, stalls, spoils or cuts what passes.
 
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use std::{
     net::SocketAddr,
     sync::{Arc, Mutex},

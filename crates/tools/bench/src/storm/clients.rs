@@ -2,7 +2,7 @@
 //! either reconnects or stays offline.
 
 use crate::{devices::Devices, latency::Latencies};
-use rand::Rng;
+use rand::RngExt;
 use rollcall_client::mqtt::MqttConnection;
 use rollcall_terminal::failure::Failure;
 use std::{

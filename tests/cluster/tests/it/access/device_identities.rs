@@ -4,7 +4,7 @@ use crate::common::{assert_closed, call, cli, next_publish, outcome, parsed};
 use crate::inboxes::devices::{WITHIN, arrive, subscribed};
 use crate::rules::{api, assert_error, await_format_7, put_rule as put};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use rollcall_client::http::encode_segment;
 use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Refused, Version, properties, user_connect};

@@ -61,7 +61,7 @@ impl Server {
     pub(super) async fn start_mutual_tls(certificates: &Certificates) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(certificates.ca.as_bytes()).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = rollcall_outbound_tls::crypto_provider();
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
         Self::listen_tls(certificates, verifier).await
     }
@@ -69,7 +69,7 @@ impl Server {
     async fn listen_tls(certificates: &Certificates, verifier: Arc<dyn ClientCertVerifier>) -> Self {
         let chain = vec![CertificateDer::from_pem_slice(certificates.certificate.as_bytes()).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(certificates.key.as_bytes()).unwrap();
-        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ServerConfig::builder_with_provider(rollcall_outbound_tls::crypto_provider());
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_client_cert_verifier(verifier);
         let acceptor = TlsAcceptor::from(Arc::new(builder.with_single_cert(chain, key).unwrap()));
         Self::listen(Some(acceptor), Arc::new(|_: &Request| "200 OK".to_owned())).await

@@ -91,7 +91,7 @@ impl Secured {
     ) -> std::io::Result<Raw<TlsStream<TcpStream>>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificates[place].clone()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider())
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots);
@@ -128,7 +128,7 @@ async fn packets_that_arrive_with_the_end_of_the_handshake_and_the_close_are_han
     let mut subscriber = secured.world.subscriber(&v311("subscriber", 60)).await;
     let mut roots = RootCertStore::empty();
     roots.add(secured.certificates[0].clone()).unwrap();
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(rollcall_tls::crypto_provider());
     let config = builder.with_protocol_versions(&[&TLS13]).unwrap().with_root_certificates(roots).with_no_client_auth();
     let mut tls = rustls::ClientConnection::new(Arc::new(config), NAMES[0].try_into().unwrap()).unwrap();
     let mut tcp = Raw::open(secured.mqtts()).await;
