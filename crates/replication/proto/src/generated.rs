@@ -450,13 +450,13 @@ pub mod join_reply {
 pub enum Kind {
     /// The protobuf default; not a valid kind.
     Unspecified = 0,
-    /// Raft AppendEntries: log entries or a heartbeat from a leader.
+    /// A RaftAppendRequest, sent by a leader.
     RaftAppend = 1,
-    /// Raft RequestVote.
+    /// A RaftVoteRequest, sent by a candidate.
     RaftVote = 2,
-    /// Raft pre-vote: checks whether the receiver would grant a vote.
+    /// A RaftVoteRequest that only checks whether the receiver would grant the vote.
     RaftPreVote = 3,
-    /// Transfers Raft leadership to another node.
+    /// A RaftTransferRequest, sent by a leader.
     RaftTransferLeader = 4,
     /// A ReadPointRequest, sent to the leader of the listed groups.
     ReadPoint = 5,
@@ -675,7 +675,7 @@ pub struct SnapshotHead {
     /// The target Raft group; 0 is the cluster group.
     #[prost(uint32, tag = "2")]
     pub group: u32,
-    /// The sender's vote and the snapshot metadata, encoded by the Raft layer.
+    /// An encoded RaftSnapshotRequest.
     #[prost(bytes = "bytes", tag = "3")]
     pub head: ::prost::bytes::Bytes,
     /// Total size of the snapshot data, in bytes.
@@ -692,7 +692,7 @@ pub struct SnapshotReply {
 pub mod snapshot_reply {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// The encoded response of the Raft layer.
+        /// An encoded RaftSnapshotReply.
         #[prost(bytes, tag = "1")]
         Payload(::prost::bytes::Bytes),
         /// The reason why the snapshot was not installed.
@@ -708,6 +708,7 @@ pub mod mesh_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -920,6 +921,7 @@ pub mod mesh_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MeshServer.
@@ -1334,6 +1336,224 @@ pub mod propose_reply {
         #[prost(string, tag = "3")]
         Unavailable(::prost::alloc::string::String),
     }
+}
+/// A position in a log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftLogId {
+    /// The term of the leader that proposed the entry.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+}
+/// A node's vote in one term.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftVote {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The node that received the vote.
+    #[prost(uint64, tag = "2")]
+    pub node: u64,
+    /// True if a quorum has granted the vote, which makes that node the leader.
+    #[prost(bool, tag = "3")]
+    pub committed: bool,
+}
+/// The nodes of which a majority is needed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftVoterSet {
+    #[prost(uint64, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<u64>,
+}
+/// The configuration of a group.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RaftMembership {
+    /// One set, or two in a joint configuration.
+    #[prost(message, repeated, tag = "1")]
+    pub voter_sets: ::prost::alloc::vec::Vec<RaftVoterSet>,
+    /// All voters and learners.
+    #[prost(uint64, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
+}
+/// A log entry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RaftEntry {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(oneof = "raft_entry::Payload", tags = "3, 4, 5")]
+    pub payload: ::core::option::Option<raft_entry::Payload>,
+}
+/// Nested message and enum types in `RaftEntry`.
+pub mod raft_entry {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Payload {
+        /// The first entry of a leader. Always true.
+        #[prost(bool, tag = "3")]
+        Blank(bool),
+        /// A command of the group's state machine, with its own version byte.
+        #[prost(bytes, tag = "4")]
+        Command(::prost::bytes::Bytes),
+        #[prost(message, tag = "5")]
+        Membership(super::RaftMembership),
+    }
+}
+/// The sender's view of the group's cluster time.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftClock {
+    /// The term of the last leader that had to set the clock, or 0.
+    #[prost(uint64, tag = "1")]
+    pub era: u64,
+    /// False if `time_ms` is only a lower bound.
+    #[prost(bool, tag = "2")]
+    pub synchronized: bool,
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
+    /// An estimate from a wall clock, for when `time_ms` is only a lower bound.
+    #[prost(uint64, optional, tag = "4")]
+    pub estimate_ms: ::core::option::Option<u64>,
+}
+/// The payload of KIND_RAFT_APPEND: log entries, or a heartbeat if there are none.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RaftAppendRequest {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
+    /// The entry that precedes `entries`; absent at the start of the log.
+    #[prost(message, optional, tag = "3")]
+    pub previous: ::core::option::Option<RaftLogId>,
+    #[prost(message, repeated, tag = "4")]
+    pub entries: ::prost::alloc::vec::Vec<RaftEntry>,
+    /// The leader's last committed entry.
+    #[prost(message, optional, tag = "5")]
+    pub commit: ::core::option::Option<RaftLogId>,
+}
+/// The reply to a RaftAppendRequest.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftAppendReply {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    #[prost(oneof = "raft_append_reply::Result", tags = "2, 3, 4")]
+    pub result: ::core::option::Option<raft_append_reply::Result>,
+}
+/// Nested message and enum types in `RaftAppendReply`.
+pub mod raft_append_reply {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Result {
+        /// The follower has saved the vote and all entries. Always true.
+        #[prost(bool, tag = "2")]
+        Accepted(bool),
+        /// The follower's log lacks the previous entry. Always true.
+        #[prost(bool, tag = "3")]
+        Conflict(bool),
+        /// The follower's vote, which supersedes the leader's.
+        #[prost(message, tag = "4")]
+        HigherVote(super::RaftVote),
+    }
+}
+/// The payload of KIND_RAFT_VOTE and KIND_RAFT_PRE_VOTE.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftVoteRequest {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
+    /// The candidate's last entry.
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<RaftLogId>,
+    /// The vote of the leader that requested this election, if any. Its followers then ignore its lease.
+    #[prost(message, optional, tag = "4")]
+    pub transfer_from: ::core::option::Option<RaftVote>,
+}
+/// The reply to a RaftVoteRequest.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftVoteReply {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    /// The voter's vote after the request.
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
+    /// The voter's last entry.
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<RaftLogId>,
+    #[prost(bool, tag = "4")]
+    pub granted: bool,
+}
+/// The payload of KIND_RAFT_TRANSFER_LEADER, which a leader sends to all voters.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftTransferRequest {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
+    /// The node that is to campaign.
+    #[prost(uint64, tag = "3")]
+    pub successor: u64,
+    /// The entry that the successor must have first, if any.
+    #[prost(message, optional, tag = "4")]
+    pub last: ::core::option::Option<RaftLogId>,
+}
+/// The reply to a RaftTransferRequest.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftTransferReply {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    /// Absent if the request was accepted.
+    #[prost(oneof = "raft_transfer_reply::Rejection", tags = "2, 3")]
+    pub rejection: ::core::option::Option<raft_transfer_reply::Rejection>,
+}
+/// Nested message and enum types in `RaftTransferReply`.
+pub mod raft_transfer_reply {
+    /// Absent if the request was accepted.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Rejection {
+        #[prost(message, tag = "2")]
+        VoteChanged(super::RaftVoteMismatch),
+        #[prost(message, tag = "3")]
+        LogNotFlushed(super::RaftLogMismatch),
+    }
+}
+/// The successor no longer follows the leader that sent the request.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftVoteMismatch {
+    #[prost(message, optional, tag = "1")]
+    pub expected: ::core::option::Option<RaftVote>,
+    #[prost(message, optional, tag = "2")]
+    pub actual: ::core::option::Option<RaftVote>,
+}
+/// The successor lacks the entry that the request named.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftLogMismatch {
+    #[prost(message, optional, tag = "1")]
+    pub expected: ::core::option::Option<RaftLogId>,
+    #[prost(message, optional, tag = "2")]
+    pub actual: ::core::option::Option<RaftLogId>,
+}
+/// The `head` of a SnapshotHead.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RaftSnapshotRequest {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
+    /// The last entry that the snapshot includes.
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<RaftLogId>,
+    /// The entry that set `membership`.
+    #[prost(message, optional, tag = "4")]
+    pub membership_entry: ::core::option::Option<RaftLogId>,
+    #[prost(message, optional, tag = "5")]
+    pub membership: ::core::option::Option<RaftMembership>,
+}
+/// The `payload` of a SnapshotReply.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaftSnapshotReply {
+    #[prost(message, optional, tag = "1")]
+    pub clock: ::core::option::Option<RaftClock>,
+    /// The receiver's vote. It equals the leader's if the snapshot was accepted.
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
 }
 /// Asks the leader for the read points of several groups at once.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,12 +1,15 @@
 //! Reads this machine's clocks and derives each Raft group's cluster time from them, using the algorithm in the
 //! `cluster` crate.
 
-use crate::payload::{self, PayloadError};
+use crate::{
+    messages::{self, Encoding, RaftMessage, Received},
+    payload::PayloadError,
+};
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rollcall_cluster::{ClockReading, ClusterClock, MachineTime};
 use rollcall_platform::clock::{origin_id, since_boot};
 use rollcall_types::{BootTime, ClusterTime};
-use serde::{Serialize, de::DeserializeOwned};
 use std::{
     sync::{LazyLock, OnceLock},
     time::{SystemTime, UNIX_EPOCH},
@@ -79,20 +82,19 @@ impl GroupClock {
         self.clock.lock().merge(reading, boot_time());
     }
 
-    /// Encodes a Raft message, followed by this clock's reading.
-    pub(crate) fn encode_message<T: Serialize>(&self, message: &T) -> Result<Vec<u8>, PayloadError> {
-        // Without the exact capacity, the fields after a log entry would make the buffer grow, and copy the entry again.
-        let whole = (message, self.reading());
-        payload::encode_with_capacity(&whole, postcard::experimental::serialized_size(&whole).unwrap_or(0))
+    /// Encodes a Raft message with this clock's reading.
+    pub(crate) fn encode_message(&self, message: &impl RaftMessage, encoding: Encoding) -> Result<Bytes, PayloadError> {
+        messages::encode(message, Some(self.reading()), encoding).map(Bytes::from)
     }
 
     /// Decodes a Raft message and merges the sender's clock reading, if the message has one.
-    pub(crate) fn decode_message<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, PayloadError> {
-        let (message, reading) = payload::decode_with_tail(bytes)?;
-        if let Some(reading) = reading {
+    pub(crate) fn decode_message<T: RaftMessage>(&self, bytes: &[u8]) -> Result<Received<T>, PayloadError> {
+        let received = messages::decode(bytes)?;
+        if let Some(reading) = received.clock {
             self.merge(reading);
         }
-        Ok(message)
+
+        Ok(received)
     }
 
     /// Locks the clock. A new leader synchronizes the clock before its first reading, so that no command has an

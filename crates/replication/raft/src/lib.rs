@@ -20,6 +20,7 @@ mod groups;
 mod hosting;
 mod identities;
 mod inboxes;
+mod messages;
 pub mod metrics;
 mod opaque;
 pub mod payload;

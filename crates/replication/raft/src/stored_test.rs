@@ -1,12 +1,11 @@
 //! What replicas of format versions 1 to 3 stored and sent is read and applied alike for ever, version byte included:
-//! openraft's messages, whose form is openraft's own and must not change with it; proposals and outcomes; and the
-//! entries of a log with the snapshot that they make. What a newer release wrote is refused with a sentence.
+//! proposals and outcomes, and the entries of a log with the snapshot that they make. What a newer release wrote is
+//! refused with a sentence.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
     feeds::reads::{decode_entry, encode_entry},
-    groups::network::SnapshotHeader,
     payload::{self, COMMAND_FORMAT_VERSION, FEED_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION},
     reads::presence_reads::{PartitionQuery, PartitionQueryResult, PartitionResponse, query_state},
     replica::{
@@ -14,13 +13,7 @@ use crate::{
         partition::{Partition, PartitionEntry, PartitionOutcome},
     },
 };
-use openraft::{
-    entry::RaftEntry as _,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
-    },
-};
+use openraft::entry::RaftEntry as _;
 use rollcall_cluster::ClusterChange;
 use rollcall_identities::{DeviceKey, IdentityChange, IdentityCommand, IdentityUpdate, KeyUpdate, Precondition};
 use rollcall_presence::{
@@ -29,8 +22,8 @@ use rollcall_presence::{
 };
 use rollcall_retained::RetainedCommand;
 use rollcall_storage::{
-    CommittedLeaderId, EmptyNode, Entry, EntryPayload, LogId, LogPayload, Membership, StoredMembership, TypeConfig,
-    Vote,
+    CommittedLeaderId, EmptyNode, Entry, EntryPayload, LogId, LogPayload, Membership,
+    stored_form::{Stored, StoredForm as _},
 };
 use rollcall_test_stored_bytes::{hex, stored, stored_in};
 use rollcall_types::{
@@ -41,7 +34,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Holds values against a file: they are still encoded as they are stored there, and what is stored decodes to what is
-/// encoded so. Not every type of openraft's can be compared, and two values that differ have different bytes.
+/// encoded so. Two values that differ have different bytes.
 pub(crate) fn hold<T: Serialize + DeserializeOwned>(name: &str, values: &[(&str, T)]) {
     let written: Vec<_> = values.iter().map(|(what, value)| (*what, payload::encode(value).unwrap())).collect();
     for ((what, present), bytes) in written.iter().zip(stored(name, &written)) {
@@ -71,50 +64,6 @@ pub(crate) fn joint() -> Membership {
 
 pub(crate) fn normal(bytes: Vec<u8>) -> EntryPayload {
     EntryPayload::Normal(LogPayload::from(bytes))
-}
-
-#[test]
-fn format_1_raft_message_encoding_is_stable() {
-    let entries = vec![
-        Entry::new(log_id(12, 70_000), EntryPayload::Blank),
-        Entry::new(log_id(12, 70_001), normal(vec![1, 0, 255])),
-        Entry::new(log_id(12, 70_002), EntryPayload::Membership(joint())),
-    ];
-    let append = |entries, at: Option<LogId>| AppendEntriesRequest::<TypeConfig> {
-        vote: Vote::new_committed(12, 300),
-        prev_log_id: at,
-        entries,
-        leader_commit: at,
-    };
-    let at = Some(log_id(11, 69_999));
-    hold("append", &[("entries", append(entries, at)), ("a heartbeat", append(Vec::new(), None))]);
-    let answers: [(&str, AppendEntriesResponse<TypeConfig>); 5] = [
-        ("success", AppendEntriesResponse::Success),
-        ("a part of it", AppendEntriesResponse::PartialSuccess(at)),
-        ("nothing of it", AppendEntriesResponse::PartialSuccess(None)),
-        ("conflict", AppendEntriesResponse::Conflict),
-        ("a higher vote", AppendEntriesResponse::HigherVote(Vote::new(13, 2))),
-    ];
-    hold("append-answer", &answers);
-    let vote = VoteRequest::<TypeConfig>::new(Vote::new(13, 2), at);
-    let handed = VoteRequest { leadership_transfer: true, ..VoteRequest::new(Vote::new(13, 2), None) };
-    hold("vote", &[("a vote is asked for", vote), ("by a leader's wish, without a log", handed)]);
-    let granted = VoteResponse::<TypeConfig>::new(Vote::new(13, 2), at, true);
-    hold("vote-answer", &[("granted", granted), ("refused", VoteResponse::new(Vote::new(14, 3), None, false))]);
-    let transfer = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(12, 300), 2, at);
-    hold("transfer", &[("the leader hands its place over", transfer)]);
-    let changed = TransferLeaderError::VoteChanged { expected: Vote::new(12, 300), actual: Vote::new(13, 2) };
-    let lagging = TransferLeaderError::LogNotFlushed { expected: at, actual: None };
-    let answers: [(&str, TransferLeaderResponse<TypeConfig>); 3] =
-        [("accepted", Ok(())), ("the vote changed", Err(changed)), ("the log lags", Err(lagging))];
-    hold("transfer-answer", &answers);
-    let head = SnapshotHeader {
-        vote: Vote::new_committed(12, 300),
-        last_log_id: at,
-        last_membership: StoredMembership::new(Some(log_id(3, 40)), joint()),
-    };
-    hold("snapshot-head", &[("the head of a snapshot", head)]);
-    hold("snapshot-answer", &[("installed", SnapshotResponse::<TypeConfig>::new(Vote::new_committed(12, 300)))]);
 }
 
 pub(crate) const LIMITS: PartitionLimits =
@@ -192,11 +141,12 @@ pub(crate) fn apply_log<S: ReplicatedState>(
     (written_now, known, commands): (u8, u8, u8),
     log: &[(&str, Entry)],
 ) {
-    let written: Vec<_> = log.iter().map(|(what, entry)| (*what, payload::encode(entry).unwrap())).collect();
+    let written: Vec<_> =
+        log.iter().map(|(what, entry)| (*what, payload::encode(&entry.to_layout()).unwrap())).collect();
     let replica = Replica::new(empty);
     let mut outcomes = Vec::new();
     for ((what, _), bytes) in written.iter().zip(stored(&format!("{name}-log"), &written)) {
-        let entry: Entry = payload::decode(&bytes).unwrap();
+        let Stored::<Entry>(entry) = payload::decode(&bytes).unwrap();
         outcomes.push((*what, replica.apply(&entry, true).unwrap()));
     }
     assert_eq!(

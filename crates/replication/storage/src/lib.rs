@@ -44,6 +44,7 @@ pub mod simulation;
 mod snapshots;
 mod spool;
 mod store;
+pub mod stored_form;
 #[cfg(test)]
 mod stored_test;
 mod timer;

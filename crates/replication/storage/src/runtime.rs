@@ -1,11 +1,10 @@
-//! The async runtime for openraft's tasks: tokio, with periodic timers aligned so that they fire together (`timer.rs`).
+//! The async runtime for openraft's tasks: tokio, with cheaper channels.
 //! In a simulation, the random election timeouts come from the simulation's seed.
 
 mod mpsc;
 mod watch;
 
-use crate::timer::sleep_coarsely;
-use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime, rt::Select4};
+use openraft::{AsyncRuntime, OptionalSend, TokioRuntime, rt::Select4};
 use rand::{SeedableRng as _, rngs::SmallRng};
 use std::{
     future::{Future, poll_fn},
@@ -13,10 +12,6 @@ use std::{
     task::Poll,
     time::Duration,
 };
-
-/// Sleeps shorter than this are not rounded up to fire together with other timers, because openraft sleeps for a
-/// microsecond between two completed writes.
-const TICK_MIN: Duration = Duration::from_micros(10);
 
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
@@ -47,8 +42,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        let left = deadline.saturating_duration_since(Self::Instant::now());
-        if left > TICK_MIN { sleep_coarsely(left) } else { TokioRuntime::sleep_until(deadline) }
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
@@ -125,6 +119,7 @@ mod tests {
         Suite::test_mpsc_send().await;
         Suite::test_mpsc_send_to_closed_channel().await;
         Suite::test_mpsc_backpressure().await;
+        Suite::test_mpsc_buffer_size_range().await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,6 +152,7 @@ mod tests {
         Suite::test_watch_multiple_borrow_then_changed().await;
         Suite::test_watch_multiple_receivers().await;
         Suite::test_watch_subscribe().await;
+        Suite::test_watch_changed_reports_final_value_before_close().await;
     }
 
     #[tokio::test]

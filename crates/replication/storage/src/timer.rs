@@ -1,21 +1,10 @@
-//! Coalesces a node's periodic timers. Each Raft group has its own tick, and waking the thread costs more than
-//! processing a tick.
+//! Coalesces a node's periodic timers. Waking the thread costs more than processing a tick.
 
 use std::{sync::LazyLock, time::Duration};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Timers fire at multiples of this period, which equals openraft's tick in the cluster group.
-const TIMER_GRANULARITY: Duration = Duration::from_millis(20);
-
-/// The instant from which the aligned timer deadlines are counted. It differs between processes, so that two nodes do
-/// not start elections simultaneously.
+/// The instant from which the aligned timer deadlines are counted.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-
-/// Sleeps for `duration`, rounded up by at most 20 ms so that timers fire together.
-pub(crate) fn sleep_coarsely(duration: Duration) -> Sleep {
-    let deadline = Instant::now() + duration;
-    sleep_until(origin().map_or(deadline, |origin| round_up(deadline, origin, TIMER_GRANULARITY)))
-}
 
 /// Sleeps until the next multiple of `period`, so that periodic tasks whose periods divide each other wake together.
 pub fn next_tick(period: Duration) -> Sleep {
@@ -42,12 +31,13 @@ fn round_up(deadline: Instant, origin: Instant, step: Duration) -> Instant {
 mod tests {
     use super::*;
 
+    const PERIOD: Duration = Duration::from_millis(20);
+
     #[test]
     fn deadlines_within_one_tick_are_coalesced_and_never_fire_early() {
         let origin = Instant::now();
-        let rounded =
-            |us| (round_up(origin + Duration::from_micros(us), origin, TIMER_GRANULARITY) - origin).as_millis();
+        let rounded = |us| (round_up(origin + Duration::from_micros(us), origin, PERIOD) - origin).as_millis();
         assert_eq!([0, 1, 19_999, 20_000, 20_001, 1_000_001].map(rounded), [0, 20, 20, 20, 40, 1020]);
-        assert_eq!(round_up(origin, origin + TIMER_GRANULARITY / 2, TIMER_GRANULARITY), origin, "before the origin");
+        assert_eq!(round_up(origin, origin + PERIOD / 2, PERIOD), origin, "before the origin");
     }
 }

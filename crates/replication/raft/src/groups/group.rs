@@ -22,7 +22,7 @@ use openraft::{
 use parking_lot::Mutex;
 use rollcall_cluster::health::{COMMIT_WAIT_MS_MAX, WaitTimer};
 use rollcall_contracts::PeerLinks;
-use rollcall_storage::{LogId, TypeConfig};
+use rollcall_storage::{LogId, TypeConfig, Vote};
 use rollcall_types::{GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,7 +50,7 @@ pub struct GroupHandle {
     ack_timeout: Duration,
     /// The replica's [`ReplicaActivity`], stored as its discriminant.
     activity: AtomicU8,
-    /// When this replica last accepted an append from its leader; see [`heartbeats`](super::heartbeats).
+    /// When this replica last accepted an append from its leader.
     pub(crate) last_append: Mutex<Option<tokio::time::Instant>>,
 }
 
@@ -164,7 +164,13 @@ impl GroupHandle {
     pub(crate) fn set_activity(&self, activity: ReplicaActivity) {
         self.activity.store(activity as u8, Ordering::Relaxed);
         self.outbound.suspend(activity != ReplicaActivity::Active);
-        self.raft.runtime_config().elect(activity == ReplicaActivity::Active && self.may_campaign());
+
+        // Setting the switch wakes the Raft core, even if its value is the same.
+        let switches = self.raft.runtime_config();
+        let may_elect = activity == ReplicaActivity::Active && self.may_campaign();
+        if switches.is_elect_enabled() != may_elect {
+            switches.elect(may_elect);
+        }
     }
 
     /// Returns the term in which this node considers itself the leader. Unlike [`Self::is_leader`], it ignores a hung
@@ -183,9 +189,17 @@ impl GroupHandle {
     /// Waits until [`Self::leading_term`] differs from `term`. Returns `None` if Raft has stopped.
     pub async fn until_leading_term_changes(&self, term: Option<u64>) -> Option<()> {
         let mut changes = self.raft.server_metrics();
+        let mut votes = self.raft.watch_vote_progress();
+        let is_own = |vote: &Option<Vote>| vote.is_some_and(|vote| vote.leader_id.voted_for == self.me.0);
+
         while self.leading_term() == term {
+            // A follower's server metrics change with every append, but it cannot lead before it has voted for itself.
+            if term.is_none() {
+                votes.wait_until(is_own).await.ok()?;
+            }
             changes.changed().await.ok()?;
         }
+
         Some(())
     }
 
@@ -282,8 +296,9 @@ impl GroupHandle {
         })
     }
 
-    /// Makes these members the voters, using a joint configuration. Former voters either become learners or leave the
-    /// group. Also completes a joint configuration that an earlier leader left unfinished.
+    /// Makes these members the voters, through a joint configuration if the old and new majorities need not overlap.
+    /// Former voters either become learners or leave the group. Also completes a joint configuration that an earlier
+    /// leader left unfinished.
     ///
     /// # Errors
     /// If this node is not the leader, a new voter is not yet a member, or a membership change is in progress.
@@ -456,12 +471,12 @@ fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
         // The `snapshot_policy` module triggers snapshots and purges.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        backoff: REPLICATION_BACKOFF.to_owned(),
+        backoff: Some(REPLICATION_BACKOFF.to_owned()),
+        // The `heartbeats` module sends the heartbeats. Elections have a timer of their own.
+        enable_tick: false,
         enable_pre_vote: Some(true),
-        // A leader sends entries before they are durable on its own disk. If it lost them in a crash and resumed its
-        // term, it would reuse their indexes for other entries, and followers could not detect that. It would also
-        // forget the commit index it had sent, on which read points depend. A restarted leader must therefore win a new
-        // election.
+        // By default a restarted leader campaigns at once, without a pre-vote. Its higher term could depose the leader
+        // that the others have elected in the meantime.
         enable_leader_restore: Some(false),
         // The commit index is saved, so a restarted replica replays its log up to that index without a leader.
         ..openraft::Config::default()
@@ -476,6 +491,6 @@ mod tests {
     #[test]
     fn a_leader_that_restarts_is_a_follower() {
         let config = raft_config(&GroupsConfig::default()).unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(config.enable_leader_restore, Some(false), "openraft's default would have it lead on at once");
+        assert_eq!(config.enable_leader_restore, Some(false), "openraft's default would have it campaign at once");
     }
 }

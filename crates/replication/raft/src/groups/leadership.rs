@@ -6,9 +6,8 @@
 
 use crate::{
     config::{GROUP_CHECK_INTERVAL, READ_ATTEMPT_TIMEOUT, RESIGN_LAG_MAX, RESIGN_TIMEOUT, RETRY_DELAY},
-    groups::{Groups, group::GroupHandle, health, link_probes::LinkProbes},
+    groups::{Groups, group::GroupHandle, health, link_probes::LinkProbes, network::Network},
 };
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::{async_runtime::watch::WatchReceiver as _, raft::TransferLeaderRequest};
 use rollcall_proto::Kind;
@@ -70,14 +69,17 @@ async fn request_election(groups: &Groups, handle: &GroupHandle) {
         return;
     }
     let request = TransferLeaderRequest::<TypeConfig>::new(vote, successor.0, None);
-    let Ok(request) = handle.clock.encode_message(&request).map(Bytes::from) else { return };
-    let kind = Kind::RaftTransferLeader as u32;
-    join_all(
-        voters
-            .iter()
-            .map(|voter| groups.mesh().call(*voter, kind, handle.id.0, 0, request.clone(), READ_ATTEMPT_TIMEOUT)),
-    )
-    .await;
+    let network = Network {
+        mesh: Arc::clone(groups.mesh()),
+        me: handle.me,
+        group: handle.id,
+        outbound: Arc::clone(&handle.outbound),
+        clock: Arc::clone(&handle.clock),
+    };
+
+    let clients: Vec<_> = voters.iter().map(|voter| network.client(*voter)).collect();
+    join_all(clients.iter().map(|client| client.send(Kind::RaftTransferLeader, 0, &request, READ_ATTEMPT_TIMEOUT)))
+        .await;
 }
 
 /// Transfers the leadership of all groups that this node leads. Waits for the new leaders, because the requests must be

@@ -3,13 +3,13 @@
 //! Every call has openraft's timeout, except that appends with entries get a longer one. The highest commit index is
 //! recorded before it is sent, because read points depend on it (`read_point`).
 //!
-//! Each request and reply ends with the sender's current cluster time for the group. Earlier releases ignore those
-//! bytes.
+//! Each request and reply carries the sender's current cluster time for the group.
 
 use crate::{
     clock::GroupClock,
     config::{APPEND_TIMEOUT, APPEND_TIMEOUT_PER_MIB, LINK_CHECK_INTERVAL, LINK_WAIT_TIMEOUT, SNAPSHOT_RETRY_DELAY},
-    payload,
+    messages::{self, AppendReply, Encoding, RaftMessage, SnapshotHeader, compat::PostcardPeers},
+    payload::PayloadError,
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
@@ -18,15 +18,14 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, RaftNetworkFactory, stream_append_sequential, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        VoteRequest, VoteResponse,
     },
 };
 use rollcall_contracts::{CallError, PeerLinks};
 use rollcall_proto::{Kind, ONE_WAY};
-use rollcall_storage::{LogId, Snapshot, StoredMembership, TypeConfig, Vote};
+use rollcall_storage::{LogId, Snapshot, TypeConfig, Vote};
 use rollcall_types::{GroupId, NodeId};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     future::{Future, ready},
     sync::{
@@ -46,6 +45,7 @@ pub(crate) struct OutboundState {
     muted_term: watch::Sender<Option<u64>>,
     /// True while this node cannot write to disk. No append of any term is sent then.
     suspended: AtomicBool,
+    postcard_peers: PostcardPeers,
 }
 
 impl OutboundState {
@@ -88,26 +88,32 @@ pub(crate) struct Network {
     pub(crate) clock: Arc<GroupClock>,
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = PeerClient;
-
-    async fn new_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> PeerClient {
+impl Network {
+    pub(crate) fn client(&self, target: NodeId) -> PeerClient {
         PeerClient {
             mesh: Arc::clone(&self.mesh),
             me: self.me,
-            target: NodeId(target),
+            target,
             group: self.group,
-            // Calls to a peer with the same `lane` number stay in order, so each group uses its own number for appends.
-            // Heartbeats may overtake them.
-            lane: self.group.0 + 1,
+            lane: 0,
             outbound: Arc::clone(&self.outbound),
             clock: Arc::clone(&self.clock),
             matched: None,
         }
     }
+}
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &openraft::EmptyNode) -> PeerClient {
-        PeerClient { lane: 0, ..self.new_client(target, node).await }
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = PeerClient;
+
+    async fn new_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> PeerClient {
+        // Calls to a peer with the same `lane` number stay in order, so each group uses its own number for appends.
+        // Heartbeats may overtake them.
+        PeerClient { lane: self.group.0 + 1, ..self.client(NodeId(target)) }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> PeerClient {
+        self.client(NodeId(target))
     }
 }
 
@@ -125,41 +131,44 @@ pub(crate) struct PeerClient {
     matched: Option<LogId>,
 }
 
-/// The header of a snapshot transfer, which contains everything except the snapshot data.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SnapshotHeader {
-    pub(crate) vote: Vote,
-    pub(crate) last_log_id: Option<LogId>,
-    pub(crate) last_membership: StoredMembership,
-}
-
 impl PeerClient {
-    async fn call<Q: Serialize, A: DeserializeOwned>(
+    async fn call<A: RaftMessage>(
         &self,
         kind: Kind,
         lane: u32,
-        request: &Q,
+        request: &impl RaftMessage,
         what: RPCTypes,
         ttl: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
-        let response = self.send(kind, lane, request, what, ttl).await?;
-        self.clock.decode_message(&response).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+        let response = self.send(kind, lane, request, ttl).await.map_err(|e| self.to_rpc_error(e, what, ttl))?;
+        let response = self.clock.decode_message(&response).map_err(invalid_reply)?;
+
+        Ok(response.message)
     }
 
-    async fn send<Q: Serialize>(
+    /// Sends a request and returns the encoded reply.
+    pub(crate) async fn send(
         &self,
         kind: Kind,
         lane: u32,
-        request: &Q,
-        what: RPCTypes,
+        request: &impl RaftMessage,
         ttl: Duration,
-    ) -> Result<Bytes, RPCError<TypeConfig>> {
-        let bytes = self.clock.encode_message(request).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
-        let ttl = ttl + APPEND_TIMEOUT_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
-        self.mesh
-            .call(self.target, kind as u32, self.group.0, lane, Bytes::from(bytes), ttl)
-            .await
-            .map_err(|e| self.to_rpc_error(e, what, ttl))
+    ) -> Result<Bytes, CallError> {
+        let send = |encoding| async move {
+            let bytes = self.clock.encode_message(request, encoding).map_err(unencodable)?;
+            let ttl = ttl + APPEND_TIMEOUT_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
+
+            self.mesh.call(self.target, kind as u32, self.group.0, lane, bytes, ttl).await
+        };
+
+        self.outbound.postcard_peers.call(self.target, send).await
+    }
+
+    async fn send_snapshot(&self, head: &SnapshotHeader, data: Bytes, encoding: Encoding) -> Result<Bytes, CallError> {
+        // A clock reading would be outdated by the time the data has arrived.
+        let head = messages::encode(head, None, encoding).map_err(unencodable)?;
+
+        self.mesh.send_snapshot(self.target, self.group.0, Bytes::from(head), data, SNAPSHOT_SEND_TIMEOUT).await
     }
 
     async fn until_reachable(&self) {
@@ -179,7 +188,15 @@ impl PeerClient {
     }
 }
 
-type AppendResponses<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+fn unencodable(error: PayloadError) -> CallError {
+    CallError::Refused(error.to_string())
+}
+
+fn invalid_reply(error: PayloadError) -> RPCError<TypeConfig> {
+    RPCError::Network(NetworkError::new(&error))
+}
+
+type AppendResponses<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Omits each response that repeats the previous match index. One follows every commit, for the empty append that
 /// announces it, and would run the leader's Raft core for nothing. openraft's acknowledgements are cumulative, and each
@@ -201,7 +218,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let within = if rpc.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIMEOUT) };
         if !self.outbound.may_send(rpc.vote.leader_id.term, within).await {
             return Err(self.to_rpc_error(
@@ -218,16 +235,20 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         if self.lane != 0 && rpc.entries.is_empty() && self.matched.is_some() && rpc.prev_log_id == self.matched {
             // This append only announces a commit, as the next heartbeat will. The result must not count as an
             // acknowledgement, and does not: `omit_repeated_matches` drops it.
-            self.send(Kind::RaftAppend, self.lane | ONE_WAY, &rpc, RPCTypes::AppendEntries, within).await?;
-            return Ok(AppendEntriesResponse::Success);
+            let sent = self.send(Kind::RaftAppend, self.lane | ONE_WAY, &rpc, within).await;
+            sent.map_err(|error| self.to_rpc_error(error, RPCTypes::AppendEntries, within))?;
+            return Ok(Ok(self.matched));
         }
-        let answer = self.call(Kind::RaftAppend, self.lane, &rpc, RPCTypes::AppendEntries, within).await;
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        self.matched = last.filter(|_| matches!(answer, Ok(AppendEntriesResponse::Success)));
-        if matches!(answer, Err(RPCError::Unreachable(_))) && !rpc.entries.is_empty() {
+
+        let reply = self.call(Kind::RaftAppend, self.lane, &rpc, RPCTypes::AppendEntries, within).await;
+        let last = rpc.last_log_id();
+        self.matched = last.filter(|_| matches!(reply, Ok(AppendReply::Accepted)));
+
+        if matches!(reply, Err(RPCError::Unreachable(_))) && !rpc.entries.is_empty() {
             let _still_away = tokio::time::timeout(LINK_WAIT_TIMEOUT, self.until_reachable()).await;
         }
-        answer
+
+        reply?.into_result(rpc.prev_log_id, last).map_err(invalid_reply)
     }
 
     fn stream_append<'s, S>(
@@ -256,7 +277,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::RaftPreVote, 0, &rpc, RPCTypes::Vote, option.hard_ttl()).await
+        self.call(Kind::RaftPreVote, 0, &rpc, RPCTypes::PreVote, option.hard_ttl()).await
     }
 
     async fn full_snapshot(
@@ -271,14 +292,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             last_log_id: snapshot.meta.last_log_id,
             last_membership: snapshot.meta.last_membership.clone(),
         };
-        let head = payload::encode(&head).map_err(|e| StreamingError::Network(NetworkError::new(&e)))?;
-        let sending = self.mesh.send_snapshot(
-            self.target,
-            self.group.0,
-            Bytes::from(head),
-            Bytes::from(snapshot.snapshot),
-            SNAPSHOT_SEND_TIMEOUT,
-        );
+        let data = Bytes::from(snapshot.snapshot);
+        let send = |encoding| self.send_snapshot(&head, data.clone(), encoding);
+        let sending = self.outbound.postcard_peers.call(self.target, send);
         let sending = async {
             let answer = sending.await;
             if answer.is_err() {
@@ -292,7 +308,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             answer = sending => answer,
         };
         match answer {
-            Ok(bytes) => payload::decode(&bytes).map_err(|e| StreamingError::Network(NetworkError::new(&e))),
+            Ok(bytes) => {
+                let reply = messages::decode(&bytes).map_err(|e| StreamingError::Network(NetworkError::new(&e)))?;
+                Ok(reply.message)
+            }
             Err(CallError::Unreachable(why)) => {
                 Err(StreamingError::Unreachable(Unreachable::new(&AnyError::error(why))))
             }
@@ -313,13 +332,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
 mod tests {
     use super::*;
     use futures_util::stream;
-    use openraft::{raft::StreamAppendError, vote::RaftLeaderId as _};
+    use openraft::{raft::AppendError, vote::RaftLeaderId as _};
     use rollcall_storage::LeaderId;
 
     #[tokio::test]
     async fn the_leader_receives_the_first_response_all_progress_and_conflicts() {
         let id = |index| LogId::new(LeaderId::new(1, 1).to_committed(), index);
-        let conflict: StreamAppendResult<TypeConfig> = Err(StreamAppendError::Conflict(id(2)));
+        let conflict: AppendResult<TypeConfig> = Err(AppendError::Conflict { log_id: id(2), hint: None });
         let sent = [Ok(None), Ok(None), Ok(Some(id(1))), Ok(Some(id(1))), Ok(Some(id(2))), conflict.clone()];
         let responses = omit_repeated_matches(stream::iter(sent.map(Ok)).boxed());
         let received: Vec<_> = responses.map(Result::unwrap).collect().await;

@@ -2,18 +2,18 @@
 
 use crate::{
     clock::boot_time,
-    groups::{divergence::contradicts, group::GroupHandle, network::SnapshotHeader},
+    groups::{divergence::contradicts, group::GroupHandle},
+    messages::{AppendReply, Encoding, RaftMessage, Received, SnapshotHeader, compat},
 };
 use bytes::Bytes;
 use openraft::{
     async_runtime::watch::WatchReceiver as _,
-    raft::{AppendEntriesRequest, TransferLeaderRequest},
+    raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
 };
 use rollcall_cluster::health::KnownCommit;
 use rollcall_proto::Kind;
 use rollcall_storage::{Snapshot, SnapshotMeta, TypeConfig};
 use rollcall_types::NodeId;
-use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
 impl GroupHandle {
@@ -31,34 +31,42 @@ impl GroupHandle {
         self.check_active()?;
         match kind {
             Kind::RaftAppend => {
-                let request: AppendEntriesRequest<TypeConfig> = self.decode_request(request)?;
+                let Received { message: request, encoding, .. } =
+                    self.decode_request::<AppendEntriesRequest<TypeConfig>>(request)?;
                 let arrived = Instant::now();
                 let commit = request.leader_commit.map(|commit| KnownCommit { index: commit.index, at: boot_time() });
 
                 let response = self.raft.append_entries(self.check_leader(request, on_divergence)?).await;
-                if response.as_ref().is_ok_and(|response| response.is_success() || response.is_conflict()) {
+                let response = response.map(|result| AppendReply::from_result(&result));
+                if matches!(response, Ok(AppendReply::Accepted | AppendReply::Conflict)) {
                     *self.last_append.lock() = Some(arrived);
                     if let Some(commit) = commit {
                         self.health.record_commit(commit);
                     }
                 }
-                self.encode_response(response)
+                self.encode_response(response, encoding)
             }
             Kind::RaftVote => {
-                self.encode_response(self.raft.vote(self.check_candidate(self.decode_request(request)?)?).await)
+                let mut request = self.decode_request(request)?;
+                compat::resolve_transfer(&mut request, self.raft.server_metrics().borrow_watched().vote);
+
+                self.encode_response(self.raft.vote(self.check_candidate(request.message)?).await, request.encoding)
             }
             Kind::RaftPreVote => {
-                self.encode_response(self.raft.pre_vote(self.check_candidate(self.decode_request(request)?)?).await)
+                let request = self.decode_request::<VoteRequest<TypeConfig>>(request)?;
+
+                self.encode_response(self.raft.pre_vote(self.check_candidate(request.message)?).await, request.encoding)
             }
             Kind::RaftTransferLeader => {
-                let request: TransferLeaderRequest<TypeConfig> = self.decode_request(request)?;
+                let Received { message: request, encoding, .. } =
+                    self.decode_request::<TransferLeaderRequest<TypeConfig>>(request)?;
 
                 // A leader that hands over because it has failed names no entry for its successor to wait for.
                 if request.last_log_id().is_some() {
                     self.health.record_transfer(request.from_leader().leader_id.term, NodeId(*request.to_node_id()));
                 }
 
-                self.encode_response(self.raft.handle_transfer_leader(request).await)
+                self.encode_response(self.raft.handle_transfer_leader(request).await, encoding)
             }
             other => Err(format!("{other:?} is not a Raft message")),
         }
@@ -85,20 +93,25 @@ impl GroupHandle {
     /// Installs a complete snapshot from a leader. Fails in the same cases as [`Self::receive`].
     pub(crate) async fn receive_snapshot(&self, head: &[u8], data: Bytes) -> Result<Bytes, String> {
         self.check_active()?;
-        let head: SnapshotHeader = self.decode_request(head)?;
+        let Received { message: head, encoding, .. } = self.decode_request::<SnapshotHeader>(head)?;
         let meta = SnapshotMeta { last_log_id: head.last_log_id, last_membership: head.last_membership };
         self.encode_response(
             self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data.to_vec() }).await,
+            encoding,
         )
     }
 
-    fn decode_request<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, String> {
+    fn decode_request<T: RaftMessage>(&self, bytes: &[u8]) -> Result<Received<T>, String> {
         self.clock.decode_message(bytes).map_err(|e| e.to_string())
     }
 
-    fn encode_response<T: Serialize, E: std::fmt::Display>(&self, result: Result<T, E>) -> Result<Bytes, String> {
+    fn encode_response<T: RaftMessage, E: std::fmt::Display>(
+        &self,
+        result: Result<T, E>,
+        encoding: Encoding,
+    ) -> Result<Bytes, String> {
         let value = result.map_err(|e| e.to_string())?;
-        self.clock.encode_message(&value).map(Bytes::from).map_err(|e| e.to_string())
+        self.clock.encode_message(&value, encoding).map_err(|e| e.to_string())
     }
 
     fn check_active(&self) -> Result<(), String> {

@@ -12,15 +12,9 @@ mod retained_probes;
 mod violations;
 
 use cluster::{Cluster, WITHIN, answered, claim, eventually, id};
-use openraft::{
-    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
-    vote::RaftLeaderId as _,
-};
 use rollcall_contracts::{ClaimError, PeerCall, PresenceStore as _, StatusError};
 use rollcall_presence::ClaimDetails;
-use rollcall_proto::Kind;
-use rollcall_raft::payload;
-use rollcall_storage::{LeaderId, TypeConfig, Vote};
+use rollcall_proto::{Kind, RaftAppendRequest, RaftLogId, RaftVote, RaftVoteReply, RaftVoteRequest};
 use rollcall_types::{DisconnectReason, GroupId, Message, MessageProperties, NodeId, PartitionId, QoS, Will};
 use std::time::{Duration, Instant};
 
@@ -162,6 +156,22 @@ async fn a_burst_of_large_wills_is_spread_over_entries_that_every_part_can_carry
     assert!(!answered(cluster.node(1), "too-large").await.online);
 }
 
+/// Encodes a Raft message as a peer would.
+fn raft_payload(message: &impl prost::Message) -> bytes::Bytes {
+    [vec![2], message.encode_to_vec()].concat().into()
+}
+
+/// Encodes the request of node 3 for a vote.
+fn vote_request(term: u64, last: RaftLogId) -> bytes::Bytes {
+    let vote = Some(RaftVote { term, node: 3, committed: false });
+
+    raft_payload(&RaftVoteRequest { vote, last: Some(last), ..RaftVoteRequest::default() })
+}
+
+fn is_granted(reply: &[u8]) -> bool {
+    <RaftVoteReply as prost::Message>::decode(&reply[1..]).unwrap().granted
+}
+
 /// Read points rest on this: a vote is granted only after the saved term was raised (docs/decisions/0004).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_is_granted_only_after_the_saved_term_was_raised() {
@@ -175,19 +185,15 @@ async fn a_vote_is_granted_only_after_the_saved_term_was_raised() {
     cluster.node(3).stop().await;
     for _ in 0..50 {
         let term = handle.saved_term() + 1;
-        let vote = Vote::new(term, 3);
-        let last = openraft::LogId::new(LeaderId { term: term - 1, voted_for: 3 }.to_committed(), 1_000_000);
-        let request: VoteRequest<TypeConfig> = VoteRequest::new(vote, Some(last));
         let call = PeerCall {
             from: NodeId(3),
             kind: Kind::RaftVote as u32,
             group: group.0,
-            payload: payload::encode(&request).unwrap().into(),
+            payload: vote_request(term, RaftLogId { term: term - 1, index: 1_000_000 }),
             deadline_ms: 1000,
         };
         let reply = node.replication.handle_peer_request(Kind::RaftVote, call).await.unwrap();
-        let response: VoteResponse<TypeConfig> = payload::decode(&reply).unwrap();
-        if response.vote_granted {
+        if is_granted(&reply) {
             assert!(handle.saved_term() >= term);
             return;
         }
@@ -209,18 +215,14 @@ async fn a_returning_replica_learns_its_lag_from_the_leader() {
     cluster.node(1).stop().await;
     cluster.node(3).stop().await;
     let term = handle.saved_term() + 1;
-    let far = Some(openraft::LogId::new(LeaderId { term, voted_for: 3 }.to_committed(), 100_000));
-    let heartbeat = AppendEntriesRequest::<TypeConfig> {
-        vote: Vote::new_committed(term, 3),
-        prev_log_id: far,
-        entries: Vec::new(),
-        leader_commit: far,
-    };
+    let far = Some(RaftLogId { term, index: 100_000 });
+    let vote = Some(RaftVote { term, node: 3, committed: true });
+    let heartbeat = RaftAppendRequest { vote, previous: far, commit: far, ..RaftAppendRequest::default() };
     let call = PeerCall {
         from: NodeId(3),
         kind: Kind::RaftAppend as u32,
         group: group.0,
-        payload: payload::encode(&heartbeat).unwrap().into(),
+        payload: raft_payload(&heartbeat),
         deadline_ms: 1000,
     };
     node.replication.handle_peer_request(Kind::RaftAppend, call).await.unwrap();
@@ -240,12 +242,10 @@ async fn an_erased_replica_votes_only_for_a_candidate_that_has_its_last_entry() 
     assert_eq!((handle.progress(), handle.saved_term()), ((0, 0), before.saved_term()));
     let term = handle.saved_term();
     let grants = async |kind: Kind, last_term, last_index| {
-        let last = openraft::LogId::new(LeaderId { term: last_term, voted_for: 3 }.to_committed(), last_index);
-        let request: VoteRequest<TypeConfig> = VoteRequest::new(Vote::new(term + 1, 3), Some(last));
-        let payload = payload::encode(&request).unwrap().into();
+        let payload = vote_request(term + 1, RaftLogId { term: last_term, index: last_index });
         let call = PeerCall { from: NodeId(3), kind: kind as u32, group: group.0, payload, deadline_ms: 1000 };
         let reply = replication.handle_peer_request(kind, call).await;
-        reply.is_ok_and(|reply| payload::decode::<VoteResponse<TypeConfig>>(&reply).unwrap().vote_granted)
+        reply.is_ok_and(|reply| is_granted(&reply))
     };
     for kind in [Kind::RaftPreVote, Kind::RaftVote] {
         assert!(!grants(kind, 0, 0).await, "{kind:?}");

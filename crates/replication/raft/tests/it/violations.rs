@@ -3,8 +3,8 @@
 use crate::cluster::{Cluster, eventually};
 use bytes::Bytes;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use rollcall_proto::{RaftLogId, RaftMembership, RaftSnapshotRequest, RaftVote};
 use rollcall_raft::payload;
-use rollcall_storage::{CommittedLeaderId, LogId, StoredMembership, Vote};
 use rollcall_types::{GroupId, NodeId, PartitionId};
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -36,9 +36,12 @@ async fn an_invariant_violation_fails_the_group_and_is_counted_by_name() {
     assert_eq!(handle.failure(), None);
 
     // A leader of a later term, which has gone wrong, sends its state.
-    let last = LogId::new(CommittedLeaderId::new(1000), 70_000);
-    let head = (Vote::new_committed(1000, 2), Some(last), StoredMembership::default());
-    let head = payload::encode(&head).unwrap();
+    let head = crate::raft_payload(&RaftSnapshotRequest {
+        vote: Some(RaftVote { term: 1000, node: 2, committed: true }),
+        last: Some(RaftLogId { term: 1000, index: 70_000 }),
+        membership: Some(RaftMembership::default()),
+        ..RaftSnapshotRequest::default()
+    });
     node.replication.receive_snapshot(GroupId::CLUSTER.0, &head, Bytes::from(impossible())).await.unwrap();
 
     eventually("the broken promise is named", || handle.failure().is_some()).await;

@@ -9,6 +9,7 @@ use crate::{
     header::DirectoryId,
     log::record::{ENTRY_BYTES_MAX, EncodedEntry, LogMetadata},
     raft_types::Entry,
+    stored_form::StoredForm as _,
 };
 use rollcall_types::GroupId;
 use serde::{Deserialize, Serialize};
@@ -97,7 +98,7 @@ pub(crate) fn decode(address: RecordAddress, sealed: &[u8]) -> Result<(RecordHea
 
 /// Encodes a log entry as the body of a journal record. Unlike in sled, a large entry is never split into parts.
 pub(crate) fn encode_entry(group: GroupId, entry: &Entry) -> Result<EncodedEntry, String> {
-    let body = encode_content(entry).map_err(|error| error.to_string())?;
+    let body = encode_content(&entry.to_layout()).map_err(|error| error.to_string())?;
     let (index, bytes) = (entry.log_id.index, body.len());
     if bytes > ENTRY_BYTES_MAX {
         return Err(format!(

@@ -6,6 +6,7 @@ use crate::{
     header::DirectoryId,
     journal::record::{self, LENGTH_BYTES, RecordAddress, RecordHeader, RecordKey},
     raft_types::Entry,
+    stored_form::Stored,
 };
 use bytes::Bytes;
 use std::{
@@ -114,7 +115,9 @@ impl RecordLocation {
 
     /// Reads and decodes the log entry in the record. Blocks on disk I/O.
     pub(crate) fn read_entry(&self, key: RecordKey) -> Result<Entry, CorruptLog> {
-        postcard::from_bytes(&self.read(key)?).map_err(|error| self.corruption_error(key, &error))
+        let Stored(entry) =
+            postcard::from_bytes(&self.read(key)?).map_err(|error| self.corruption_error(key, &error))?;
+        Ok(entry)
     }
 
     fn corruption_error(&self, key: RecordKey, reason: &dyn Display) -> CorruptLog {

@@ -8,6 +8,7 @@ use crate::{
     envelope::{ChecksumScope, EnvelopeError, encode_content},
     error::CorruptLog,
     raft_types::{Entry, LogId, Vote},
+    stored_form::{self, Stored, StoredForm as _},
 };
 use openraft::entry::RaftEntry as _;
 use rollcall_types::GroupId;
@@ -58,7 +59,7 @@ pub(crate) struct EncodedEntry {
 /// Fails if the entry is larger than [`ENTRY_BYTES_MAX`].
 pub(crate) fn encode_entry(group: GroupId, previous_term: Option<u64>, entry: &Entry) -> Result<EncodedEntry, String> {
     let index = entry.index();
-    let body = encode_content(&(previous_term, entry)).map_err(|error| error.to_string())?;
+    let body = encode_content(&(previous_term, entry.to_layout())).map_err(|error| error.to_string())?;
     if body.len() > ENTRY_BYTES_MAX {
         return Err(format!(
             "entry {index} of {group} has {} bytes, which exceeds the limit of {ENTRY_BYTES_MAX}",
@@ -120,8 +121,8 @@ impl EntryDecoder {
         if self.next_part < count {
             return Ok(None);
         }
-        let decoded = postcard::from_bytes::<(Option<u64>, Entry)>(&self.body);
-        let (previous_term, entry) =
+        let decoded = postcard::from_bytes::<(Option<u64>, Stored<Entry>)>(&self.body);
+        let (previous_term, Stored(entry)) =
             decoded.map_err(|error| damaged(format!("the entry cannot be decoded: {error}")))?;
         if entry.index() != index {
             return Err(damaged(format!("the stored entry has the wrong index {}", entry.index())));
@@ -160,8 +161,10 @@ pub(crate) struct LogExtent {
     /// The index of the first entry. Meaningless if the log is empty.
     pub(crate) first: u64,
     /// The id of the last entry, or of the last purged entry if the log is empty.
+    #[serde(with = "stored_form")]
     pub(crate) last: Option<LogId>,
     /// The id of the last purged entry.
+    #[serde(with = "stored_form")]
     pub(crate) purged: Option<LogId>,
 }
 
@@ -214,7 +217,9 @@ pub(crate) struct LogMetadata {
     /// the last acknowledged batch.
     pub(crate) revision: u64,
     pub(crate) extent: LogExtent,
+    #[serde(with = "stored_form")]
     pub(crate) vote: Option<Vote>,
+    #[serde(with = "stored_form")]
     pub(crate) committed: Option<LogId>,
 }
 

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
     future::poll_fn,
+    ops::RangeInclusive,
     sync::{Arc, Weak},
     task::{Poll, Waker, ready},
 };
@@ -44,6 +45,10 @@ impl mpsc::Mpsc for Mpsc {
         let state = Mutex::new(State { queue: VecDeque::new(), receiver: None, is_closed: false });
         let shared = Arc::new(Shared { state, capacity, has_capacity: Notify::new() });
         (Sender(Arc::new(SendingSide(Arc::clone(&shared)))), Receiver(shared))
+    }
+
+    fn buffer_size_range() -> RangeInclusive<usize> {
+        1..=usize::MAX
     }
 }
 

@@ -6,6 +6,7 @@
 use crate::{
     envelope::ChecksumScope,
     raft_types::{LogId, SnapshotMeta},
+    stored_form,
 };
 use rollcall_types::GroupId;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,7 @@ const MAGIC: &[u8; 4] = b"RCSN";
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct SnapshotHeader {
+    #[serde(with = "stored_form")]
     meta: SnapshotMeta,
     /// The size of the content in bytes.
     length: u64,

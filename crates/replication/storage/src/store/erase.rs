@@ -14,6 +14,7 @@ use crate::{
     log_store::LogStore,
     raft_types::LogId,
     snapshots::file,
+    stored_form::Stored,
 };
 use rollcall_types::GroupId;
 use std::{
@@ -152,7 +153,7 @@ impl Tombstone {
 }
 
 fn encode(group: GroupId, last: Option<LogId>) -> io::Result<Vec<u8>> {
-    let body = postcard::to_allocvec(&last).map_err(io::Error::other)?;
+    let body = postcard::to_allocvec(&Stored(last)).map_err(io::Error::other)?;
     Ok(ChecksumScope { domain: DOMAIN, location: &group.0.to_be_bytes() }.seal(&body))
 }
 
@@ -160,7 +161,8 @@ fn decode(group: GroupId, sealed: &[u8]) -> Result<Option<LogId>, String> {
     let body = ChecksumScope { domain: DOMAIN, location: &group.0.to_be_bytes() }
         .unseal(sealed)
         .map_err(|error| error.to_string())?;
-    postcard::from_bytes(body).map_err(|error| error.to_string())
+    let Stored(last) = postcard::from_bytes(body).map_err(|error| error.to_string())?;
+    Ok(last)
 }
 
 #[cfg(test)]

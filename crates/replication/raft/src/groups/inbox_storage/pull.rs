@@ -8,8 +8,8 @@ use crate::{
     groups::{
         group::GroupHandle,
         inbox_storage::{messages::MessageStore, state::Inboxes},
-        network::SnapshotHeader,
     },
+    messages::{self, SnapshotHeader},
     payload,
     replica::{ReplicatedState as _, machine::run_blocking},
 };
@@ -93,7 +93,7 @@ impl MessageStore {
 
     /// Fetches and durably stores all messages and spool records that the snapshot refers to and that its sender still needs.
     async fn pull(&self, mesh: &dyn PeerLinks, group: GroupId, head: &[u8], data: Bytes) -> io::Result<()> {
-        let head: SnapshotHeader = payload::decode(head).map_err(io::Error::other)?;
+        let head: SnapshotHeader = messages::decode(head).map_err(io::Error::other)?.message;
         let sender = NodeId(head.vote.leader_id.voted_for);
         let snapshot = LogIndex(head.last_log_id.map_or(0, |last| last.index));
         let _alone = self.pull_lock.lock().await;
