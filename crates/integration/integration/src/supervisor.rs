@@ -5,6 +5,7 @@ use crate::{
     leader::GroupLeader,
     shared::{CHECK_INTERVAL, CatchUp, Integration, IntegrationConfig},
 };
+use futures_util::future::BoxFuture;
 use rollcall_broker::Broker;
 use rollcall_raft::{Opaque, Replication};
 use rollcall_resources::ResourceCatalog;
@@ -73,10 +74,10 @@ impl Integration {
         }
     }
 
-    /// Runs until the future is dropped.
-    pub async fn run(self: Arc<Self>) {
+    /// Runs until the future is dropped. It is boxed so that sinks and sources are compiled in this crate.
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         let mut threads = Threads(None);
-        self.run_on(move || Ok(threads.runtime()?.handle().clone())).await;
+        Box::pin(self.run_on(move || Ok(threads.runtime()?.handle().clone())))
     }
 
     /// Like [`Self::run`], but the caller provides the runtime for sinks and sources, as a simulation must.

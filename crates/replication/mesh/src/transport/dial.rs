@@ -11,6 +11,7 @@ use crate::{
     transport::tls,
 };
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rollcall_contracts::CallError;
 use rollcall_proto::{
     Claim, HelloReply, HelloRequest, PROTOCOL_VERSION, Welcome, hello_reply, mesh_client::MeshClient,
@@ -56,7 +57,17 @@ pub(crate) struct AuthenticatedChannel {
 
 /// Connects to `host:port` and authenticates both sides. With a `target`, the remote node must have that id. Without
 /// one, any node is accepted, and it returns its self-description. The caller applies the timeout.
-pub(crate) async fn dial(
+///
+/// The future is boxed so that the crates that call the mesh do not each compile a gRPC client.
+pub(crate) fn dial<'a>(
+    local: &'a LocalNode,
+    address: &'a str,
+    target: Option<NodeId>,
+) -> BoxFuture<'a, Result<AuthenticatedChannel, DialError>> {
+    Box::pin(dial_with_each_secret(local, address, target))
+}
+
+async fn dial_with_each_secret(
     local: &LocalNode,
     address: &str,
     target: Option<NodeId>,
