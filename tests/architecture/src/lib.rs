@@ -10,6 +10,7 @@
 pub mod bans;
 pub mod clocks;
 pub mod examples;
+pub mod formats;
 pub mod layers;
 pub mod manual;
 pub mod metric_names;

@@ -6,7 +6,9 @@
 use rollcall_test_architecture::layers::LayerTable;
 use rollcall_test_architecture::sources::SourceFile;
 use rollcall_test_architecture::workspace::{self, from_root, root};
-use rollcall_test_architecture::{Breaches, bans, clocks, examples, manual, metric_names, modules, pages, sources};
+use rollcall_test_architecture::{
+    Breaches, bans, clocks, examples, formats, manual, metric_names, modules, pages, sources,
+};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -55,6 +57,12 @@ fn no_duration_comes_from_a_wall_clock() {
     assert_none(clocks::breaches(&sources_under(&["crates"], &["rs"])));
     let text = "let age = wall_clock().unix_ms() - then;".to_owned();
     assert_eq!(clocks::breaches(&[SourceFile { path: "crates/mqtt/broker/src/a.rs".to_owned(), text }]).len(), 1);
+}
+
+#[test]
+fn no_node_checks_a_format_that_it_needs_to_serve() {
+    let table = workspace::read(&root().join(formats::TABLE)).unwrap();
+    assert_none(formats::breaches(&table, &sources_under(&["crates"], &["rs"])));
 }
 
 #[test]

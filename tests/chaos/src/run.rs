@@ -13,7 +13,7 @@ use crate::workload::{HOLDERS, READERS, Workload};
 use crate::zones;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rollcall_test_cluster::{Cluster, Options, deadline, formats};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -162,9 +162,6 @@ fn course(
         Ground::Loopback => Cluster::start(options.clone()),
     };
     let is_scaled_out = options.nodes > REPLICAS;
-    if is_scaled_out {
-        formats::await_format_8(&cluster);
-    }
     let placement = Placement::read(&cluster);
     let mut backlog = cell.backlog(&cluster);
     let sink = (cell.setting == Setting::Sink).then(|| SinkTraffic::start(&cluster));

@@ -130,6 +130,14 @@ impl Cluster {
         cluster
     }
 
+    /// Starts the nodes on loopback, and does not wait for them.
+    #[must_use]
+    pub fn starting(options: Options) -> Self {
+        let mut cluster = Self::prepared(options, false, false);
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster
+    }
+
     /// Like [`Self::awaiting_restore`], but returns before the nodes listen.
     #[must_use]
     pub fn starting_for_restore(options: Options) -> Self {
@@ -190,6 +198,11 @@ impl Cluster {
             nodes.push(node);
         }
         Cluster { nodes, network, disks: mounted, options, folder, _turn: turn }
+    }
+
+    /// Sets the program of the nodes that are added later. `None` is the one under test.
+    pub fn set_program_of_new_nodes(&mut self, program: Option<std::path::PathBuf>) {
+        self.options.program = program;
     }
 
     /// Starts one more node, which finds the cluster by the same seeds, and gives its place. It may have the name of a

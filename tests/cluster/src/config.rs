@@ -15,7 +15,7 @@ pub const ADMIN: (&str, &str) = ("admin0", "secret3");
 
 /// Keeps an upgraded cluster at the stored format of the release that it came from.
 pub const KEEP_WAY_BACK: (&str, &str) = ("ROLLCALL_CLUSTER__KEEP_WAY_BACK", "true");
-/// Makes [`KEEP_WAY_BACK`] treat a new cluster as one from release 0.1.0.
+/// Makes [`KEEP_WAY_BACK`] treat a new cluster as one from release 0.1.0, which leaves data without inbox groups.
 pub const SIMULATE_UPGRADE: (&str, &str) = ("ROLLCALL_TEST_SIMULATE_UPGRADE", "1");
 
 /// What a scenario wants of its cluster. Everything else is a default of the server.
@@ -58,12 +58,6 @@ impl Options {
     #[must_use]
     pub fn server_defaults() -> Self {
         Options { server_defaults: true, ..Options::beside_others() }
-    }
-
-    /// A cluster that can roll back to release 0.1.0, and so has no inbox groups.
-    #[must_use]
-    pub fn keeping_way_back() -> Self {
-        Options { variables: &[KEEP_WAY_BACK, SIMULATE_UPGRADE], ..Options::beside_others() }
     }
 
     /// The usual ones, for a scenario that measures no times and may have company.

@@ -15,7 +15,6 @@ pub mod deadline;
 pub mod disk;
 pub mod ending;
 pub mod event_stream;
-pub mod formats;
 pub mod http;
 pub mod http_target;
 mod last_panic;

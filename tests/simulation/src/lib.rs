@@ -25,7 +25,7 @@ mod world;
 pub use cluster::{
     campaign::{Summary, campaign},
     plan::{Fault, Features, Plan},
-    run::{Outcome, rolling_restart, run, scale_in, upgrade},
+    run::{Outcome, rolling_restart, run, scale_in},
 };
 pub use fleet::run_fleet;
 pub use judge::facts::Figures;

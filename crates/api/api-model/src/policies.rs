@@ -129,7 +129,7 @@ pub struct PolicyImpact {
     /// A lower bound, from sample topics of the policies.
     pub clients_losing_publish: u64,
     pub subscriptions_suspended: u64,
-    /// Persistent sessions lose a denied subscription until the cluster adopts stored format 8.
+    /// Always 0. Clusters below stored format 8 removed a denied subscription from a persistent session.
     pub subscriptions_removed: u64,
     pub subscriptions_resumed: u64,
     /// The ids of a few affected clients.

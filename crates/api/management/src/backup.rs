@@ -114,9 +114,6 @@ pub(super) async fn confirm(call: &Call<'_>, request: &mut Request, id: &str) ->
     if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(BadParameter::Invalid("the id of a backup has 32 hexadecimal digits").into());
     }
-    if call.read_state(|state| state.format_version_in_use() < AuditAction::ConfirmBackup.format_version())? {
-        return Err(Problem::OLDER_MEMBERS);
-    }
     call.record_audit(AuditAction::ConfirmBackup, id, "").await?;
     Ok(condition::no_content())
 }

@@ -45,8 +45,8 @@ impl Snapshot {
     pub(crate) fn complete(&self, kind: &DynResourceKind, name: &str, fields: &mut Fields, mut stored: Fields) {
         // A PUT without this field keeps it, but a manifest could then never remove it.
         stored.remove("via_users");
-        let Snapshot { ref cluster_id, format, now_ms, .. } = *self;
-        (kind.complete)(fields, &ResourceWrite { name, cluster_id, format, now_ms, stored: &stored });
+        let Snapshot { ref cluster_id, now_ms, .. } = *self;
+        (kind.complete)(fields, &ResourceWrite { name, cluster_id, now_ms, stored: &stored });
     }
 }
 

@@ -94,9 +94,6 @@ pub enum RestoreError {
     /// The backup and the cluster have different numbers of partitions. No state was changed.
     #[error("the backup has a different number of partitions than the cluster")]
     PartitionCountMismatch,
-    /// The backup contains sessions, but the cluster has no inbox groups. No state was changed.
-    #[error("the backup contains sessions, but the cluster has no inbox groups")]
-    NoInboxGroups,
     /// The backup contains resources in a format that the cluster has not adopted. No state was changed.
     #[error("the backup contains resources, but the cluster has not adopted their stored format")]
     FormatNotAdopted,

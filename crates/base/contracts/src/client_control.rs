@@ -79,9 +79,6 @@ pub enum ControlError {
     /// A per-client or instance-wide limit is reached. No state was changed.
     #[error("a subscription limit is reached")]
     LimitReached,
-    /// The cluster does not use storage format 7 yet. No state was changed.
-    #[error("conditions need all members to be upgraded")]
-    ConditionsUnavailable,
     /// The client's node cannot be determined at the moment. No state was changed; retry.
     #[error("{0}")]
     LookupFailed(#[from] StatusError),

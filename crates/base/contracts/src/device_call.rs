@@ -48,7 +48,7 @@ pub enum CallFailure {
     TooLarge,
     #[error("too many calls are pending for the device or between the nodes")]
     Busy,
-    #[error("the device's node or partition is unavailable or runs an older release, or this node is not serving")]
+    #[error("the device's node or partition is unavailable, or this node is not serving")]
     Unavailable,
     #[error("the deadline passed")]
     Timeout,

@@ -91,8 +91,6 @@ pub enum Mutant {
     FeedFilteredWithoutRoutes,
     /// A replica does not send a will to the destinations that announced a matching pattern.
     FeedIgnoresPatterns,
-    /// A node reads filtered feeds although it has persistent sessions in memory.
-    FeedFilteredDespiteSessions,
     /// A node that switches to unfiltered reads receives the entries that its last poll had already skipped.
     FeedUnfilteredFromOldCursor,
     /// A replica that starts from a snapshot skips the first entry after it.

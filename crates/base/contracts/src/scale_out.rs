@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Whether this node uses filtered feeds and pattern routes. The default has both off.
 ///
-/// Each is on while it is configured, the cluster has adopted format 8, and members outnumber replicas. The values
+/// Each is on while it is configured and members outnumber replicas. The values
 /// change at run time and may differ between nodes, so a node must serve its peers' use of either mechanism regardless.
 #[derive(Debug, Default)]
 pub struct ScaleOut {

@@ -1,7 +1,13 @@
-//! The stored format that each capability needs.
+//! The stored format in which each kind of data first appears.
 //!
-//! A cluster adopts a format once all its members can read it. Until then, a node neither stores a capability's data nor
-//! sends its requests. Code that serves in its place is in the `compat` module of its crate.
+//! A cluster adopts a format once all its members can read it. A node serves only from [`MIN_SERVING_FORMAT`] on, so the
+//! constants up to it are for encoders, decoders and `apply`, and never for a check at run time. A newer capability needs
+//! such a check until the next release raises the minimum.
+
+/// The format of the previous release. A node adopts it before it serves, and does not start beside members that cannot.
+pub const MIN_SERVING_FORMAT: u8 = 9;
+/// The release that introduced [`MIN_SERVING_FORMAT`].
+pub const MIN_ROLLING_RELEASE: &str = "0.5.0";
 
 // Release 0.1.0
 /// Snapshots of the cluster group hold access rules.

@@ -22,7 +22,6 @@ pub(crate) struct Context<'a> {
     pub(crate) node: &'a str,
     /// See [`Provenance::copies`].
     pub(crate) copies: usize,
-    pub(crate) supports_rule_sql: bool,
 }
 
 impl<'a> Context<'a> {
@@ -47,12 +46,8 @@ impl<'a> Context<'a> {
     ) -> EncodedRecord {
         rules.iter().fold(encode_record(self.record), |encoded, (rule, own)| {
             let sinks = if rules.len() > 1 { sink_names(&spools[own.clone()]).collect() } else { Vec::new() };
-            self.append(encoded, &Provenance { sinks, ..self.provenance(rule) })
+            Provenance { sinks, ..self.provenance(rule) }.append_to(encoded)
         })
-    }
-
-    fn append(self, encoded: EncodedRecord, provenance: &Provenance<'_>) -> EncodedRecord {
-        if self.supports_rule_sql { provenance.append_to(encoded) } else { encoded }
     }
 }
 
@@ -87,7 +82,7 @@ impl<'a> Evaluation<'a> {
     pub(crate) fn is_skipped_without_dead_letter(&self, fields: &RecordFields<'_>) -> bool {
         match self.output {
             Ok(RuleOutput::Filtered) => self.rule.statement.is_basic() && fields.has_read_oversized_json(),
-            _ => self.error().is_some() && !self.context.supports_rule_sql,
+            _ => false,
         }
     }
 
@@ -111,7 +106,7 @@ impl<'a> Evaluation<'a> {
         let elements =
             if self.output.is_ok() { Some(self.elements(self.iteration.failed.clone())) } else { self.only.cloned() };
         let provenance = Provenance { elements, ..self.context.provenance(self.rule) };
-        self.context.append(encode_undeliverable(self.context.record, reason), &provenance)
+        provenance.append_to(encode_undeliverable(self.context.record, reason))
     }
 
     /// Returns the records that differ from the message. The id of each depends on its element, so a retry keeps it.
@@ -132,7 +127,7 @@ impl<'a> Evaluation<'a> {
             let output = Record { id: record.id.of_record(index.unwrap_or(0) as u64), ..with_json(record, json) };
             let elements = index.map(|index| self.elements(vec![index]));
             let provenance = Provenance { elements, input, ..self.context.provenance(self.rule) };
-            let encoded = self.context.append(encode_record(&output), &provenance);
+            let encoded = provenance.append_to(encode_record(&output));
             (output, encoded)
         })
     }

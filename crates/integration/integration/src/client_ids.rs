@@ -10,7 +10,6 @@ use rollcall_resources::integration::{
     CompiledSink, MqttSourceSettings, SinkTarget, SourceTarget, TargetSettings as _,
 };
 use rollcall_resources::{ResourceKind as _, SourceKind};
-use rollcall_types::formats;
 use std::sync::Arc;
 use tokio::time::sleep;
 
@@ -20,7 +19,6 @@ fn has_id(source: &MqttSourceSettings, endpoint: &str, client_id: &str) -> bool 
 
 /// Returns the session of a source in this group. `None` until the choice can be stored.
 pub(crate) fn session(leader: &GroupLeader, name: &str, settings: &MqttSourceSettings) -> Option<SourceSession> {
-    leader.node.replication.groups().can_write_format(formats::SOURCE_STATE).then_some(())?;
     let id = SpoolId::Source(name.into());
     let (stored, has_spool) = leader.inspect(|spools| {
         (spools.source_state(name).map(|state| state.session.clone()), spools.all().contains_key(&id))

@@ -3,7 +3,6 @@
 use crate::{leader::GroupLeader, shared::CHECK_INTERVAL};
 use rollcall_contracts::wall_clock;
 use rollcall_inbox::{COVERAGE_HEARTBEAT_MS, CoverageChange, SpoolChange, SpoolId};
-use rollcall_types::formats;
 use tokio::time::sleep;
 
 /// Leaves time for the next check and the commit.
@@ -17,7 +16,7 @@ pub(crate) async fn run(leader: &GroupLeader) {
         let is_due =
             is_recording != was_recording || (is_recording && at_ms.abs_diff(last_ms) >= HEARTBEAT_INTERVAL_MS);
         // Without a quorum of the cluster group no node keeps its lease, so that is an outage too.
-        if is_due && can_store(leader) && leader.node.catch_up.include_committed().await {
+        if is_due && leader.node.catch_up.include_committed().await {
             leader.try_change(SpoolChange::Coverage(CoverageChange::Heartbeat { at_ms, is_recording })).await;
         }
         sleep(CHECK_INTERVAL).await;
@@ -27,16 +26,12 @@ pub(crate) async fn run(leader: &GroupLeader) {
 /// Marks the time since the last recorded event as unrecorded. Returns `None` if the outcome is unknown.
 pub(crate) async fn report_missed_events(leader: &GroupLeader) -> Option<()> {
     let last_ms = leader.inspect(|spools| spools.latest_ms(&SpoolId::ConnectionHistory));
-    if let Some(from_ms) = last_ms.filter(|_| can_store(leader) && records_connections(leader)) {
+    if let Some(from_ms) = last_ms.filter(|_| records_connections(leader)) {
         leader
             .try_change(SpoolChange::Coverage(CoverageChange::Missed { from_ms, to_ms: wall_clock().unix_ms() }))
             .await?;
     }
     Some(())
-}
-
-fn can_store(leader: &GroupLeader) -> bool {
-    leader.node.replication.groups().can_write_format(formats::HISTORY_COVERAGE)
 }
 
 fn records_connections(leader: &GroupLeader) -> bool {

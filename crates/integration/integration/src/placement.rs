@@ -13,7 +13,7 @@ use rollcall_resources::{
     ResourceKind as _, SinkKind,
     integration::{CompiledSink, IntegrationError, SinkTarget},
 };
-use rollcall_types::{InboxGroup, formats};
+use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -57,7 +57,7 @@ pub(crate) fn is_stored(leader: &GroupLeader, name: &str, sink: &CompiledSink) -
 pub(crate) async fn keep_stored(leader: &GroupLeader, name: &Arc<str>, sink: &Arc<CompiledSink>) {
     let (node, group, pinned) = (&leader.node, leader.group, pinned_group(&leader.node, name, sink));
     loop {
-        if !is_stored(leader, name, sink) && node.replication.groups().can_write_format(formats::SINK_PLACEMENT) {
+        if !is_stored(leader, name, sink) {
             if leader.inspect(|spools| spools.placement(name).is_some()) {
                 let flushed = async {
                     while !node.broker.export_flush.flush_all(name, pinned, group).await {
@@ -108,9 +108,6 @@ pub(crate) async fn stop_if_changed(node: &Integration, name: &str, sink: &Arc<C
 /// Waits until all groups have stored the sink's placement, so that they see the same moves with the same revisions.
 /// Fails only during a move, or without a quorum.
 pub(crate) async fn wait_until_stored(node: &Integration, name: &str) -> Result<(), IntegrationError> {
-    if !node.replication.groups().can_write_format(formats::SINK_PLACEMENT) {
-        return Ok(());
-    }
     let mut on_timeout = Err(IntegrationError::Unavailable);
     let wait = async {
         while !node.catch_up.include_committed().await {

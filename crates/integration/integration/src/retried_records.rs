@@ -7,7 +7,7 @@ use rollcall_inbox::{PinnedChange, Spool, SpoolChange, SpoolId};
 use rollcall_resources::integration::{
     CompiledSink, IntegrationError, OUTDATED_PROPERTY, SinkTarget, decode_deliverable, edit_record,
 };
-use rollcall_types::{EncodedRecord, Message, formats};
+use rollcall_types::{EncodedRecord, Message};
 use std::{io, sync::Arc};
 
 const CONCURRENT_READS_MAX: usize = 64;
@@ -62,7 +62,7 @@ fn retains(node: &Integration, sink: &str) -> bool {
 
 /// Makes the group remember which records the retry appends, for [`check_again`].
 pub(crate) fn mark(node: &Integration, sink: &str, retry: SpoolChange) -> SpoolChange {
-    if !retains(node, sink) || !node.replication.groups().can_write_format(formats::DEAD_LETTER_RETRIES) {
+    if !retains(node, sink) {
         return retry;
     }
     SpoolChange::Pinned(PinnedChange::Retry { spool: SpoolId::Sink(sink.into()), change: Box::new(retry) })

@@ -7,7 +7,6 @@ use rollcall_inbox::{Health, SourceState, SpoolChange, SpoolId};
 use rollcall_resources::integration::{
     ConnectorError, Source, SourceOptions, SourceRecord, SourceReport, SourceTarget,
 };
-use rollcall_types::formats;
 use std::sync::{Arc, PoisonError};
 
 /// A source from before format 8 has no stored state, and only its status shows whether it has started.
@@ -43,7 +42,7 @@ pub(crate) async fn store(
         state.session = client_ids::session(leader, name, settings);
     }
     let is_stored = leader.inspect(|spools| spools.source_state(name) == Some(&state));
-    if !is_stored && leader.node.replication.groups().can_write_format(formats::SOURCE_STATE) {
+    if !is_stored {
         leader.change(SpoolChange::SourceState(name.clone(), state.clone())).await;
     }
     state

@@ -81,7 +81,7 @@ impl Integration {
 
     /// Like [`Self::run`], but the caller provides the runtime for sinks and sources, as a simulation must.
     pub async fn run_on(self: Arc<Self>, runtime: impl FnMut() -> io::Result<Handle>) {
-        self.replication.groups().until_inboxes_bootstrapped().await;
+        self.replication.groups().until_serving_format().await;
         tokio::join!(self.supervise(runtime), self.track_usage(), failing_keys::run(&self));
     }
 

@@ -3,7 +3,6 @@
 use crate::{
     access::{AccessEnforcer, refresh::LoginRefreshes},
     calls::Calls,
-    compat::Handover,
     conditions::ConditionEvaluator,
     config::BrokerConfig,
     connect::{Connector, authorize::ConnectAuthorizer, auto_subscribe::AutoSubscriber, inbox::InboxAttacher},
@@ -93,14 +92,13 @@ pub struct Broker {
 impl Broker {
     #[must_use]
     pub fn new(config: BrokerConfig, dependencies: Dependencies, extensions: Extensions) -> Arc<Self> {
-        let Dependencies { store, lease, admission, peers, sessions: detached, connections } = dependencies;
+        let Dependencies { store, lease, admission, peers, connections } = dependencies;
         let Extensions {
             routes,
             inboxes: inbox_log,
             retained: retained_store,
             owners,
             session_links,
-            event_progress,
             authenticators,
             resources: catalog,
             scale_out,
@@ -147,13 +145,13 @@ impl Broker {
         let inboxes = Inboxes::new(&resources, &session_events, inbox_log);
         let limits = InstanceLimits::new(&resources, &inboxes);
         let overload = OverloadControl::new(&resources, &inboxes, files, memory);
-        let delivery = LocalDelivery::new(&resources, &session_events, &inboxes);
+        let delivery = LocalDelivery::new(&resources, &session_events);
         let shared = SharedDispatcher::new(&resources, &inboxes, &delivery);
-        let sessions = Sessions::new(&resources, &session_events, &inboxes, &limits, &shared, detached);
-        let claims = ClaimTracker::new(&resources, &sessions);
+        let sessions = Sessions::new(&resources, &session_events, &inboxes, &limits, &shared);
+        let claims = Arc::new(ClaimTracker::default());
         let system_topics =
             SystemTopics::new(&resources, &limits, &delivery, &sessions, &inboxes, retained_store.clone());
-        let retained = Retained::new(&resources, &delivery, &system_topics, retained_store, inboxes.log.clone());
+        let retained = Retained::new(&resources, &delivery, &system_topics, retained_store);
         let inbox_writer = InboxWriter::new(&resources, &inboxes, &shared);
         let queue_check = QueueCheck::new(&resources, &inboxes);
         let point_to_point = PointToPoint::new(&resources, &delivery);
@@ -191,7 +189,6 @@ impl Broker {
         let inbox_reader = InboxReader::new(&resources, &inboxes, &delivery, &sessions);
         let inbox_maintenance = GroupMaintainer::new(&resources, &session_events, &inboxes, &shared);
         let shared_lag = SharedLag::new(&resources, &inboxes);
-        let handover = Handover::new(&resources, &inboxes, &limits, &shared, &sessions, &claims, event_progress);
         let authorizer = ConnectAuthorizer::new(&resources, &limits, authenticators, identities);
         let attacher = InboxAttacher::new(
             &resources,
@@ -210,7 +207,6 @@ impl Broker {
             &sessions,
             &wills,
             &access,
-            &handover,
             &authorizer,
             &attacher,
             &auto_subscriber,
@@ -222,11 +218,10 @@ impl Broker {
         let admin = LocalAdmin::new(&resources, &inboxes, &limits, &sessions, &retained, &subscriber, refreshes);
         let calls = Calls::new(&resources, &locator);
         let data_plane = HttpDataPlane::new(&resources, &publisher, &calls);
-        let peer_server =
-            PeerServer::new(&resources, &inboxes, &handover, &wills, &connector.coordinator, &admin, &calls);
-        let drainer = Drainer::new(&resources, &handover);
+        let peer_server = PeerServer::new(&resources, &inboxes, &wills, &connector.coordinator, &admin, &calls);
+        let drainer = Drainer::new(&resources);
         let shedder = Shedder::new(&resources, &drainer);
-        let reconciler = Reconciler::new(&resources, &sessions, &events);
+        let reconciler = Reconciler::new(&resources, &events);
         let member_loads = MemberLoads::new(&resources, &inboxes);
         let export_flush = ExportFlush::new(&resources);
         let Resources { lease, sockets, exporter, traces, refusals, packet_traces, .. } = resources;

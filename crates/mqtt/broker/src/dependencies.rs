@@ -4,11 +4,10 @@ use crate::{
     connection::registry::{EndedClaimLookup, Registry},
     locations::cache::LocationCache,
     overload::MemoryProbe,
-    sessions::store::SessionStore,
 };
 use rollcall_contracts::{
-    Admission, ClaimEndListener, ClaimEndReason, DeviceIdentities, EnhancedAuthenticator, EventProgress, InboxLog,
-    LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, RetainedStore, RouteAnnouncer, ScaleOut, SessionLinks,
+    Admission, ClaimEndListener, ClaimEndReason, DeviceIdentities, EnhancedAuthenticator, InboxLog, LeaseGate,
+    OwnerLinks, PeerPublisher, PresenceStore, RetainedStore, RouteAnnouncer, ScaleOut, SessionLinks,
 };
 use rollcall_quota::FileBudget;
 use rollcall_resources::ResourceCatalog;
@@ -26,8 +25,6 @@ pub struct Dependencies {
     pub admission: Arc<dyn Admission>,
     /// Forwards messages to other nodes.
     pub peers: Arc<dyn PeerPublisher>,
-    /// Stores offline sessions so that their clients can resume them.
-    pub sessions: Arc<dyn SessionStore>,
     /// The connection registry, which must be empty.
     pub connections: Connections,
 }
@@ -37,15 +34,13 @@ pub struct Dependencies {
 pub struct Extensions {
     /// Announces subscriptions to the other nodes.
     pub routes: Option<Arc<dyn RouteAnnouncer>>,
-    /// Stores persistent sessions.
+    /// Stores persistent sessions. Without it, every session ends with its connection.
     pub inboxes: Option<Arc<dyn InboxLog>>,
     pub retained: Option<Arc<dyn RetainedStore>>,
     /// Sends requests to connections on other nodes.
     pub owners: Option<Arc<dyn OwnerLinks>>,
     /// Sends session requests to the brokers of other nodes.
     pub session_links: Option<Arc<dyn SessionLinks>>,
-    /// Reports how far this node has delivered client events.
-    pub event_progress: Option<Arc<dyn EventProgress>>,
     /// The supported MQTT 5 enhanced authentication methods.
     pub authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
     /// Provides the compiled resources, such as enhancement rules.

@@ -15,7 +15,7 @@
 //! | `session_events`, `inboxes`, `instance_limits`, `session_limits`, `overload`, `enrichment`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, overload control, enhancement rules, message traces, denials and packet traces |
 //! | `locations`, `delivery`, `sessions`, `retained` | client lookups for pattern routes, delivery to queues, the session life cycle, retained messages |
 //! | `publish`, `calls`, `export_flush`, `wills`, `events`, `access`, `subscribe` | PUBLISH, device calls, moves of sinks, wills, client events, access changes, SUBSCRIBE |
-//! | `inbox_tasks`, `member_loads`, `compat`, `connect` | inbox readers and maintenance, the loads of shared subscriptions, sessions that predate the inbox groups, CONNECT |
+//! | `inbox_tasks`, `member_loads`, `connect` | inbox readers and maintenance, the loads of shared subscriptions, CONNECT |
 //! | `data_plane`, `local_admin`, `drain`, `reconcile`, `activity_watch` | HTTP callers, this node's part of operator requests, shutdown, reconciliation, device activity |
 //! | `peer_server` | the requests of other nodes |
 //!
@@ -29,7 +29,6 @@ mod batch;
 mod broker;
 mod calls;
 mod client_session;
-mod compat;
 mod conditions;
 mod config;
 mod connect;
@@ -76,7 +75,6 @@ pub use access::AccessEnforcer;
 pub use activity_watch::{ActivityWatch, WatchedConnection};
 pub use broker::Broker;
 pub use client_session::unsent_retained::RetainedWait;
-pub use compat::memory_store::MemorySessions;
 pub use config::BrokerConfig;
 pub use connect::{
     Connector,
@@ -139,11 +137,7 @@ pub use reconcile::{ReconcileReport, Reconciler};
 pub use retained::{Retained, queued_wills::QueuedWills};
 pub use rollcall_resources::integration::TraceEvent;
 pub use session_events::{SessionEvents, event_message};
-pub use sessions::{
-    Sessions,
-    claim_updates::ClaimTracker,
-    store::{DetachedSession, SessionNotStored, SessionStore, SessionsUnavailable},
-};
+pub use sessions::{Sessions, claim_updates::ClaimTracker};
 pub use subscribe::{
     SubscribeHandler, UnsubscribeRateLimited,
     announce::{PendingSubscribeResults, SubscribeProgress},

@@ -119,7 +119,7 @@ impl MemberLoads {
     }
 
     async fn query_ends(&self, group: InboxGroup, sessions: Vec<(u64, Attachment)>) -> Option<Vec<(u64, u64)>> {
-        let log = self.inboxes.bootstrapped_log()?;
+        let log = self.inboxes.log()?;
         let query =
             Query::NumberRanges(sessions.iter().map(|(_, attachment)| Reader::Connection(*attachment)).collect());
 

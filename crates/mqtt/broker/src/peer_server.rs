@@ -2,7 +2,6 @@
 
 use crate::{
     calls::Calls,
-    compat::Handover,
     connect::takeover::TakeoverCoordinator,
     export_flush::ExportFlush,
     inboxes::Inboxes,
@@ -23,7 +22,6 @@ use std::sync::Arc;
 pub struct PeerServer {
     peer_client: PeerClient,
     inboxes: Arc<Inboxes>,
-    handover: Arc<Handover>,
     wills: Arc<Wills>,
     takeovers: Arc<TakeoverCoordinator>,
     slow_subscribers: SlowSubscribers,
@@ -37,7 +35,6 @@ impl PeerServer {
     pub(crate) fn new(
         resources: &Resources,
         inboxes: &Arc<Inboxes>,
-        handover: &Arc<Handover>,
         wills: &Arc<Wills>,
         takeovers: &Arc<TakeoverCoordinator>,
         admin: &Arc<LocalAdmin>,
@@ -46,7 +43,6 @@ impl PeerServer {
         Arc::new(PeerServer {
             peer_client: resources.peer_client.clone(),
             inboxes: inboxes.clone(),
-            handover: handover.clone(),
             wills: wills.clone(),
             takeovers: takeovers.clone(),
             slow_subscribers: SlowSubscribers::new(resources, inboxes),
@@ -76,9 +72,6 @@ impl PeerServer {
                     links.flush(to).await;
                 }
                 encode(&PeerReply::Flushed)
-            }
-            PeerRequest::FindSlowSubscriber(audience) => {
-                encode(&PeerReply::SlowSubscriber(self.slow_subscribers.find_local(&audience)))
             }
             PeerRequest::ListBacklogs(audience) => {
                 encode(&PeerReply::Backlogs(self.slow_subscribers.local_backlogs(&audience)))
@@ -124,12 +117,6 @@ impl PeerServer {
             PeerRequest::PrepareTakeover { client_id, claim, discard_backlog } => {
                 encode(&self.takeovers.prepare(&client_id, claim, discard_backlog).await)
             }
-            PeerRequest::DiscardSession { client_id, epoch } => self.handover.discard_session(&client_id, epoch).await,
-            PeerRequest::LocateSession(seek) => encode(&self.handover.handle_lookup(seek).await?),
-            PeerRequest::ExportSession { client_id, epoch, to, events } => {
-                self.handover.copy_session(&client_id, (epoch, to), &events).await
-            }
-            PeerRequest::ConfirmHandover { client_id, to } => self.handover.confirm_moved(&client_id, to).await,
             request => encode(&self.admin.handle(request).await?),
         }
     }

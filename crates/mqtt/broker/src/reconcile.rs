@@ -7,7 +7,6 @@ use crate::{
     events::Events,
     metrics::Metrics,
     resources::Resources,
-    sessions::Sessions,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{LeaseGate, PresenceStore};
@@ -42,7 +41,6 @@ pub struct Reconciler {
     store: Arc<dyn PresenceStore>,
     lease: Arc<dyn LeaseGate>,
     registry: Arc<Registry>,
-    sessions: Arc<Sessions>,
     events: Arc<Events>,
     /// When each claim without a socket, or socket without a claim, was first seen. Such a mismatch is corrected only
     /// if it outlasts the grace period.
@@ -52,14 +50,13 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    pub(crate) fn new(resources: &Resources, sessions: &Arc<Sessions>, events: &Arc<Events>) -> Arc<Self> {
+    pub(crate) fn new(resources: &Resources, events: &Arc<Events>) -> Arc<Self> {
         Arc::new(Reconciler {
             config: resources.config.clone(),
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
             lease: resources.lease.clone(),
             registry: resources.registry.clone(),
-            sessions: sessions.clone(),
             events: events.clone(),
             first_seen: Mutex::default(),
             connecting: Mutex::default(),
@@ -92,10 +89,9 @@ impl Reconciler {
     }
 
     /// Checks that the sockets of the `checked` clients are among `claims`, and that all `claims` have a socket. The
-    /// caller has read the claims for the serving incarnation. Also ends expired sessions and notifies subscribers that
+    /// caller has read the claims for the serving incarnation. Also notifies subscribers that
     /// missed events. Call it every few seconds.
     pub fn reconcile(&self, checked: Vec<ClientId>, claims: Vec<(ClientId, Epoch)>) -> ReconcileReport {
-        self.sessions.end_expired();
         self.events.notify_missed();
         let now = self.lease.now();
         let claims = BTreeSet::from_iter(claims);

@@ -8,7 +8,7 @@ use rollcall_contracts::{
     ClientControl, ControlError, LoginSelector, PersistentSession, RefreshProgress, SessionPage, SubscriptionState,
 };
 use rollcall_inbox::SessionView;
-use rollcall_types::{ClientId, Epoch, NodeId, Subscription, formats};
+use rollcall_types::{ClientId, Epoch, NodeId, Subscription};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Time to wait for a kicked client to go offline, in addition to one lease. A dead node is fenced by then.
@@ -82,8 +82,7 @@ impl ClientAdmin {
     async fn request_change(&self, node: Option<NodeId>, request: &PeerRequest) -> Result<bool, ControlError> {
         match self.request_one(node, request).await {
             Some(PeerReply::ChangeResult(done)) => done.into(),
-            // The node may be an older release that refuses the request, or it may have applied the change before it
-            // failed.
+            // The node may have applied the change before it failed.
             _ => Err(ControlError::Unavailable { may_have_happened: true }),
         }
     }
@@ -157,8 +156,6 @@ impl ClientControl for ClientAdmin {
             Location::Node(node) => {
                 match self.local.call(*node, &PeerRequest::ListSuspensions(client_id.clone())).await {
                     PeerCallResult::Replied(PeerReply::Suspensions(reasons)) => reasons,
-                    // An older release refuses the request, and suspends nothing.
-                    PeerCallResult::Refused => BTreeMap::new(),
                     _ => return Err(UNAVAILABLE),
                 }
             }
@@ -173,9 +170,6 @@ impl ClientControl for ClientAdmin {
         client_id: &ClientId,
         subscription: Subscription,
     ) -> Result<bool, ControlError> {
-        if subscription.condition.is_some() && !self.inboxes.supports(formats::CONDITIONS) {
-            return Err(ControlError::ConditionsUnavailable);
-        }
         for _ in 0..CHANGE_ATTEMPTS {
             let CurrentSession { location, epoch, .. } = self.find_session(client_id).await?;
             match location {

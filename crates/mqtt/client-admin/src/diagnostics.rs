@@ -31,7 +31,6 @@ impl Diagnostics for ClientAdmin {
         let requests = (PeerRequest::ListConnections(client_id.clone()), PeerRequest::ListLosses(client_id.clone()));
         let (connections, losses) = tokio::join!(self.request_all(&requests.0), self.request_all(&requests.1));
         for (_, reply) in losses {
-            // An older release has no ledger, and rejects the request.
             if let Some(PeerReply::Losses(losses)) = reply {
                 activity.losses.extend(losses);
             }
@@ -87,7 +86,7 @@ impl Diagnostics for ClientAdmin {
 
     async fn policy_impact(&self, proposed: ProposedPolicies) -> ClusterPolicyImpact {
         let replies = self.request_all(&PeerRequest::PolicyImpact(proposed)).await;
-        let groups = self.inboxes.bootstrapped_log().map(|log| log.groups()).unwrap_or_default();
+        let groups = self.inboxes.log().map(|log| log.groups()).unwrap_or_default();
         merge_impacts(replies, groups)
     }
 

@@ -59,7 +59,7 @@ impl Interests for ClientAdmin {
                 _ => silent.extend(node),
             }
         }
-        if let Some(log) = self.inboxes.bootstrapped_log() {
+        if let Some(log) = self.inboxes.log() {
             let answers =
                 join_all(log.groups().into_iter().map(|group| inbox_group_page(&**log, group, &query, max))).await;
             for (group, answer) in log.groups().into_iter().zip(answers) {

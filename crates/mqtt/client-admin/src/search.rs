@@ -86,7 +86,7 @@ impl ClientAdmin {
         query: impl Fn(Window, Option<ClientId>) -> Query,
         step: impl Fn(InboxQueryResponse) -> Option<(Matches<R>, Option<ClientId>)>,
     ) -> Result<(), StatusError> {
-        let Some(log) = self.inboxes.bootstrapped_log() else { return Ok(()) };
+        let Some(log) = self.inboxes.log() else { return Ok(()) };
         for group in log.groups() {
             let mut after = None;
             loop {

@@ -13,7 +13,7 @@ use crate::{
 };
 use fakes::{FakeAdmission, FakeLease, FakePeers, FakeStore};
 use ntex::rt::{DefaultRuntime, System};
-use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions, MemorySessions};
+use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions};
 use rollcall_client::mqtt::{
     Connect, Version,
     frames::{self, Frames},
@@ -87,7 +87,6 @@ async fn relay(filter: &str, qos: u8, per_read: u16, reads: u64) {
         lease: Arc::new(lease),
         admission: Arc::new(FakeAdmission::default()),
         peers: Arc::new(FakePeers { is_alone: true, ..FakePeers::default() }),
-        sessions: Arc::new(MemorySessions::default()),
         connections: Connections::default(),
     };
     let broker = Broker::new(BrokerConfig::default(), dependencies, Extensions::default());

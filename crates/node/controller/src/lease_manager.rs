@@ -157,9 +157,14 @@ impl LeaseManager {
         request: &HeartbeatRequest,
     ) -> HeartbeatOutcome {
         let ReceivedHeartbeat { owner, .. } = received;
+
+        // A member of an older release that was cut off during an upgrade must not serve again. A node without an
+        // incarnation only requests the liveness report.
+        if request.incarnation > 0 && request.reads < u32::from(formats::MIN_SERVING_FORMAT) {
+            return HeartbeatOutcome::Reply(Box::default());
+        }
+
         let groups = self.replication.groups();
-        // Call `newest_common_format` before taking the locks below, because it locks the replica itself.
-        let read_by_all = self.replication.cluster().newest_common_format();
         let applied = groups.cluster().replica().read();
         let mut leading = self.leader_state.lock();
         // A heartbeat that was confirmed in an earlier term must not reset the state of the current term.
@@ -191,6 +196,7 @@ impl LeaseManager {
             unheard: unheard.into_iter().map(|(owner, ms)| silent_node(owner, 0, ms)).collect(),
             ..HeartbeatReply::default()
         };
+        let read_by_all = applied.state.format_version_in_use();
         drop(applied);
         let answered = match reception {
             LeaseDecision::MustEndSilence(number) => return HeartbeatOutcome::Unresponsive(number),
@@ -200,7 +206,6 @@ impl LeaseManager {
                 HeartbeatReply { answer: Some(heartbeat_reply::Answer::Retired(sentence)), ..base_reply }
             }
             LeaseDecision::Acknowledged(_) => {
-                self.replication.cluster().record_readable_format(owner, request.reads);
                 // Acknowledge the heartbeat only together with quota shares, because the node treats missing shares as
                 // unlimited.
                 let granted = self.grant_rates(&mut leading, owner.node, request);
@@ -284,6 +289,8 @@ impl LeaseManager {
     }
 
     async fn watch_leases(&self, stop: &CancellationToken) {
+        stop.run_until_cancelled(self.replication.groups().until_serving_format()).await;
+
         loop {
             let lease_ms = self.replication.groups().cluster().replica().read().state.granted_lease_ms();
             let terms = LeaseTerms::new(lease_ms).unwrap_or(self.configured_terms);
@@ -320,7 +327,7 @@ impl LeaseManager {
             if cluster.handle().leading_term().is_none() {
                 leading.leases.stepped_down();
                 let now = leading.record_quorum(has_quorum);
-                leading.leases.tick(now, &applied.state, None);
+                leading.leases.tick(now, &applied.state);
             }
             return;
         };
@@ -329,7 +336,6 @@ impl LeaseManager {
         if cluster.replica().position().term != term || !cluster.handle().is_leader() {
             return;
         }
-        let earlier_release = !self.replication.cluster().can_write_format(formats::LIVENESS);
         let mut found = {
             let applied = cluster.replica().read();
             let mut leading = self.leader_state.lock();
@@ -343,7 +349,7 @@ impl LeaseManager {
             for there in &mut leading.capacity_usage {
                 there.retain(|node, _| alive.iter().any(|(id, _)| id == node));
             }
-            leading.leases.tick(now, &applied.state, earlier_release.then_some(self.configured_terms))
+            leading.leases.tick(now, &applied.state)
         };
         found.extend(self.real_time_change());
         // Propose concurrently, so that one slow commit does not delay the other changes.
@@ -364,13 +370,12 @@ impl LeaseManager {
     }
 
     /// Returns a command that updates the offset between cluster time and real time, if one is needed. The first offset
-    /// is recorded even if it is zero, which signals that all members can read this kind of command.
+    /// is recorded even if it is zero.
     fn real_time_change(&self) -> Option<ClusterChange> {
         let replica = self.replication.groups().cluster().replica();
         let is_unused = replica.read().state.real_time().is_empty();
         let ahead_ms = replica.new_real_time_offset().or(is_unused.then_some(0))?;
-        let change = ClusterChange::RealTime { ahead_ms };
-        self.replication.cluster().can_write_format(change.format_version()).then_some(change)
+        Some(ClusterChange::RealTime { ahead_ms })
     }
 
     /// Proposes a change only in the term that decided on it, because a later leader may have extended the lease.

@@ -198,9 +198,7 @@ async fn send_heartbeat(
     let reply = call_leader(groups, leases, &request, hint, within).await;
     match reply.answer {
         Some(heartbeat_reply::Answer::Acknowledged(true)) => {
-            groups.record_common_format_version(u8::try_from(reply.read_by_all).unwrap_or(u8::MAX));
-            let terms =
-                LeaseTerms::new(reply.lease_ms).unwrap_or_else(|_| legacy_leader_terms(groups, configured_terms));
+            let Ok(terms) = LeaseTerms::new(reply.lease_ms) else { return HeartbeatResult::Unacknowledged };
             HeartbeatResult::Acknowledged(Box::new(quota_from_reply(reply)), terms)
         }
         Some(heartbeat_reply::Answer::Retired(_)) => HeartbeatResult::Retired,
@@ -238,18 +236,8 @@ async fn call_leader(
             reply.retired_members.iter().map(|said| (NodeId(said.node), Incarnation(said.incarnation))),
         );
         groups.liveness().record_report(unheard, terms);
-    } else if matches!(reply.answer, Some(heartbeat_reply::Answer::Acknowledged(_))) {
-        groups.liveness().stop_expecting_reports();
     }
     reply
-}
-
-/// Returns the lease timing to assume when the leader runs an older release, which takes it from its own configuration.
-/// While the configuration is being changed, that leader may have either the lease duration in the cluster state or
-/// this node's, so the shorter one is used.
-fn legacy_leader_terms(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
-    let founded = LeaseTerms::new(groups.cluster().replica().read().state.granted_lease_ms()).unwrap_or(configured);
-    if founded.lease_ms() < configured.lease_ms() { founded } else { configured }
 }
 
 /// Minimum delay between requests for the leader's report on which nodes are alive, while queries wait on a node that
@@ -260,18 +248,10 @@ const LIVENESS_POLL_DELAY: Duration = Duration::from_millis(25);
 /// no clients needs it too, because it still answers queries. Runs until stopped.
 pub async fn poll_liveness(groups: &Groups, leases: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
     loop {
-        let terms = {
-            let applied = groups.cluster().replica().read();
-            let terms = LeaseTerms::new(applied.state.granted_lease_ms()).unwrap_or(configured);
-            // Also expect liveness reports from the leader while this replica is still empty, because it cannot tell
-            // yet whether the cluster uses them.
-            if !applied.state.liveness().is_unused() || applied.state.settings().is_none() {
-                groups.liveness().expect_reports(terms);
-            } else if groups.liveness().reports().is_awaiting_first_report() {
-                groups.liveness().stop_expecting_reports();
-            }
-            terms
-        };
+        let granted_ms = groups.cluster().replica().read().state.granted_lease_ms();
+        let terms = LeaseTerms::new(granted_ms).unwrap_or(configured);
+        groups.liveness().expect_reports(terms);
+
         let every = Duration::from_millis(terms.heartbeat_interval_ms().max(1));
         tokio::select! {
             biased;
@@ -291,8 +271,7 @@ pub async fn poll_liveness(groups: &Groups, leases: &LeaseManager, configured: L
     }
 }
 
-/// Extracts this node's quota shares from a heartbeat reply. A limit that a leader of an older release omits is treated
-/// as unlimited.
+/// Extracts this node's quota shares from a heartbeat reply. An omitted limit is treated as unlimited.
 fn quota_from_reply(reply: HeartbeatReply) -> QuotaGranted {
     let shown = |parts: Vec<rollcall_proto::QuotaPart>| {
         let part = |part: rollcall_proto::QuotaPart| NodeQuotaShare {

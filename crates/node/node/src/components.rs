@@ -3,7 +3,7 @@
 
 use crate::{memory::ProcessMemory, settings};
 use rollcall_admission::Admission;
-use rollcall_broker::{Broker, BrokerConfig, Connections, Extensions, MemorySessions};
+use rollcall_broker::{Broker, BrokerConfig, Connections, Extensions};
 use rollcall_client_admin::ClientAdmin;
 use rollcall_cluster::{ClusterBootstrap, RejoinRequest};
 use rollcall_config::Config;
@@ -146,7 +146,6 @@ impl Components {
                 lease: gate.clone(),
                 admission: admission.clone(),
                 peers: forwarder.clone(),
-                sessions: Arc::new(MemorySessions::default()),
                 connections,
             },
             Extensions {
@@ -155,7 +154,6 @@ impl Components {
                 retained: Some(replication.retained().clone()),
                 owners: Some(Arc::new(MeshOwnerLinks(groups.clone()))),
                 session_links: Some(Arc::new(MeshSessionLinks { groups, forwarder: forwarder.clone() })),
-                event_progress: Some(marks.clone()),
                 authenticators: authenticators::enhanced_methods(&config.auth, &admission)
                     .chain(extra_auth_methods)
                     .collect(),

@@ -1,10 +1,10 @@
 //! Starts and stops a node. Start-up proceeds in this order:
 //!
 //! 1. The node locks the data directory. The gateway and the mesh start listening and respond to probes and hellos.
-//! 2. The node determines its identity and checks that the other members accept it.
+//! 2. The node determines its identity, and checks that the other members run a recent release and accept it.
 //! 3. The node builds its components (`components.rs`) and passes them to the gateway and the mesh, which reject all other
 //!    requests until then.
-//! 4. The node runs one serving term after another.
+//! 4. The node waits until its cluster has the minimum serving format, and then runs one serving term after another.
 //!
 //! Shutdown runs in reverse order and disconnects the clients first.
 
@@ -36,6 +36,7 @@ use rollcall_operations::{
         bootstrap,
         formation::{self, AdvertisedHello},
         members::MembershipWatcher,
+        older_members,
         rejoin::{MeshMembers, RejoinClient},
         second_cluster::SecondClusterGuard,
     },
@@ -49,6 +50,7 @@ use rollcall_storage::{DataDirectory, Store};
 use rollcall_tls::Certificates;
 use rollcall_types::{DisconnectReason, NodeId};
 use std::{
+    collections::BTreeSet,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -302,8 +304,15 @@ impl Startup {
     ) -> Result<(), StartError> {
         let (me, founding) = self.resolve_identity(&stop).await?;
         tracing::info!(node = %me, cluster = %founding.cluster_id, "starting as a cluster member");
+
+        // Opening the store already writes to it.
+        let addresses = self.known_addresses(me, &founding);
+        let checked =
+            stop.run_until_cancelled(older_members::check(&self.mesh, &founding.cluster_id, &addresses)).await;
+        checked.ok_or(StartError::Stopped)??;
+
         let store = Arc::new(Store::open(&self.directory, settings::store(&self.config))?);
-        let introducing = self.rejoin_client(me, &founding, &store)?;
+        let introducing = self.rejoin_client(me, &founding, &store, addresses)?;
         tokio::select! {
             biased;
             () = stop.cancelled() => return Err(StartError::Stopped),
@@ -386,9 +395,14 @@ impl Startup {
         stop: CancellationToken,
     ) -> Result<(), StartError> {
         let member = &*parts.member;
-        let founded =
-            stop.run_until_cancelled(bootstrap::bootstrap_cluster(&self.config, founding, &member.replication)).await;
-        founded.ok_or(StartError::Stopped)??;
+        let groups = member.replication.groups();
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return Err(StartError::Stopped),
+            founded = bootstrap::bootstrap_cluster(&self.config, founding, &member.replication) => founded?,
+            error = older_members::watch(&self.mesh, &founding.cluster_id, groups, &rejoin_client.addresses) => return Err(error),
+        }
+
         let reset_key =
             self.config.listeners.quic.map(|_| crate::quic_reset_key::load_or_create(self.directory.path()));
         let listeners = ListenerConfig {
@@ -447,20 +461,25 @@ impl Startup {
         tasks.spawn(async move { forwarder.send_digests_periodically(ROUTE_DIGEST_INTERVAL, stop).await });
     }
 
-    /// Builds this process's rejoin request and collects the addresses to send it to.
+    /// Returns the mesh addresses that this node knows without its store: those of its first members and its seeds.
+    fn known_addresses(&self, me: NodeId, founding: &ClusterBootstrap) -> BTreeSet<String> {
+        let members = founding.members.iter().filter(|member| member.id != me).map(|m| m.addresses.mesh.clone());
+        members.chain(self.config.cluster.seeds.iter().cloned()).collect()
+    }
+
+    /// Builds this process's rejoin request.
     fn rejoin_client(
         &self,
         me: NodeId,
         founding: &ClusterBootstrap,
         store: &Arc<Store>,
+        addresses: BTreeSet<String>,
     ) -> Result<RejoinClient, StartError> {
         let directory = DirectoryId(self.directory.id().0);
         let process =
             ProcessIdentity::new(rand::random(), &self.directory.location_id()?, self.directory.next_start_count()?);
         let log_ends = store.last_log_indexes();
         let request = RejoinRequest { cluster_id: founding.cluster_id.clone(), node: me, directory, process, log_ends };
-        let members = founding.members.iter().filter(|member| member.id != me).map(|m| m.addresses.mesh.clone());
-        let addresses = members.chain(self.config.cluster.seeds.iter().cloned()).collect();
         Ok(RejoinClient { mesh: Arc::clone(&self.mesh), addresses, request, store: Arc::downgrade(store) })
     }
 

@@ -215,10 +215,7 @@ pub(crate) fn retained_limits(config: &Config, partitions: u16) -> RetainedLimit
 
 /// Returns the limits of one inbox group. The group leader's values apply.
 fn inbox_limits(config: &Config, partitions: u16) -> InboxLimits {
-    inbox_limits_with(config, partitions, config.limits.persistent_queue())
-}
-
-fn inbox_limits_with(config: &Config, partitions: u16, queue: rollcall_quota::QueueSize) -> InboxLimits {
+    let queue = config.limits.persistent_queue();
     let (limits, groups) = (&config.limits, InboxGroup::all(partitions.max(1)).count() as u64);
     let or_unbounded = |max: u64| if max == 0 { u64::MAX } else { max };
     InboxLimits {
@@ -349,11 +346,6 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap, initial_forma
         offline_record_keep_ms: u64::from(founding.offline_record_keep_s) * 1000,
         retained: retained_limits(config, founding.partitions),
         inbox_limits: inbox_limits(config, founding.partitions),
-        inbox_limits_before_format_8: Some(inbox_limits_with(
-            config,
-            founding.partitions,
-            config.limits.memory_queue(),
-        )),
         queue_policy: config.limits.queue_full,
         queue_qos_0: config.limits.queue_qos0,
         compile_user_limits: |resources| {

@@ -2,6 +2,7 @@
 
 use rollcall_cluster::RejoinRejection;
 use rollcall_serving::ServeError;
+use rollcall_types::formats::{MIN_ROLLING_RELEASE, MIN_SERVING_FORMAT};
 
 /// A fatal error of a node. Where possible, the message tells the operator what to do.
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +81,24 @@ pub enum StartError {
         /// The id of the new cluster.
         cluster_id: String,
     },
+    /// Running members cannot write the minimum serving format.
+    #[error(
+        "this release cannot run beside {members}: they run a release before {MIN_ROLLING_RELEASE}, or \
+         cluster.keep_way_back holds them below stored format {MIN_SERVING_FORMAT}. This node's data still works with its \
+         former release. Either upgrade all members to {MIN_ROLLING_RELEASE} first, and finish that upgrade by restarting \
+         them without cluster.keep_way_back; or stop all members, and then start them all on this release without that key"
+    )]
+    OlderMembers {
+        /// The names of those members.
+        members: String,
+    },
+    /// The cluster lacks the minimum serving format, and this node must not adopt it.
+    #[error(
+        "cluster.keep_way_back holds this cluster below stored format {MIN_SERVING_FORMAT}, which this release needs. To \
+         finish the upgrade, remove that key on all members and start them again; a rollback to a release before \
+         {MIN_ROLLING_RELEASE} is then impossible. Until then, the data still works with its former release"
+    )]
+    FormatHeldBack,
     /// A shutdown was requested during start-up.
     #[error("stopped while starting")]
     Stopped,
@@ -96,6 +115,7 @@ impl From<ServeError> for StartError {
             ServeError::Rejected(RejoinRejection::Remade { cluster_id }) => StartError::ClusterReplaced { cluster_id },
             ServeError::Rejected(RejoinRejection::OldDirectory) => StartError::StaleDirectory,
             ServeError::BootstrapFailed(why) => StartError::Bootstrap(why),
+            ServeError::FormatHeldBack => StartError::FormatHeldBack,
             ServeError::Listen(why) => StartError::Listen(why),
         }
     }

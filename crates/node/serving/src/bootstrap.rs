@@ -2,7 +2,7 @@
 
 use crate::error::ServeError;
 use rollcall_cluster::{ClusterBootstrap, ClusterChange, ClusterOutcome, planner};
-use rollcall_raft::{GroupHandle, Replication, Topology};
+use rollcall_raft::{FormatHeldBack, GroupHandle, Replication, Topology};
 use rollcall_types::{GroupId, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,13 +18,14 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
 const BOOTSTRAP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Initializes the groups that are not initialized yet, and proposes the bootstrap command until the cluster is formed.
-/// A node that joined later initializes nothing and only waits for the cluster state.
+/// A node that joined later initializes nothing and only waits for the cluster state. Every node then waits for the
+/// minimum serving format.
 ///
 /// `with_accounts` returns the bootstrap data including users and policies. Password hashing is expensive, so only a
 /// proposing node awaits it.
 ///
 /// # Errors
-/// Fails if `with_accounts` fails or the cluster group rejects the command.
+/// Fails if `with_accounts` fails, the cluster group rejects the command, or this node must keep an older format.
 pub async fn bootstrap_cluster<E: From<ServeError>>(
     replication: &Replication,
     founding: &ClusterBootstrap,
@@ -76,8 +77,8 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
         let mut watch = groups.cluster().replica().watch();
         let _ = tokio::time::timeout(BOOTSTRAP_CHECK_INTERVAL, watch.changed()).await;
     }
-    // Create the inbox groups before serving, so that the first session of a new cluster gets an inbox.
-    replication.bootstrap_inbox_groups().await;
+    // A new cluster and one with the data of an older release both get their inbox groups here.
+    replication.adopt_serving_format().await.map_err(|FormatHeldBack| ServeError::FormatHeldBack)?;
     Ok(())
 }
 

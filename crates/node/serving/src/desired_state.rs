@@ -72,15 +72,6 @@ pub(crate) fn has_departed(replication: &Replication) -> bool {
     replication.groups().cluster().replica().read().state.has_departed(replication.groups().me())
 }
 
-/// Waits until this node knows the inbox groups, if they were created before the incarnation began.
-pub(crate) async fn wait_for_inbox_groups(replication: &Replication, owner: Owner) {
-    let is_founded = |state: &ClusterState| state.inbox_groups().is_some();
-    wait_for(replication, |state| is_founded(state) || state.last_incarnation(owner.node) >= owner.incarnation).await;
-    if is_founded(&replication.groups().cluster().replica().read().state) {
-        replication.groups().until_inboxes_bootstrapped().await;
-    }
-}
-
 pub(crate) async fn wait_until_retired(replication: &Replication, owner: Owner) {
     wait_for(replication, |state| !state.is_alive(owner)).await;
 }

@@ -11,6 +11,9 @@ pub enum ServeError {
     /// The cluster group rejected the bootstrap command.
     #[error("{0}")]
     BootstrapFailed(String),
+    /// The cluster lacks the minimum serving format, and this node must not adopt it.
+    #[error("cluster.keep_way_back holds the cluster below the stored format that this release needs")]
+    FormatHeldBack,
     /// The listeners failed to open after repeated attempts.
     #[error("{0}")]
     Listen(String),

@@ -165,6 +165,9 @@ impl Member {
         if is_leaving(&self.replication) {
             return Some(Alarm::new(AlarmKind::Paused, "the node is leaving the cluster"));
         }
+        if let Some(reason) = self.replication.groups().format_blocker() {
+            return Some(Alarm::new(AlarmKind::Starting, reason));
+        }
         let stopping =
             || self.broker.sockets.is_draining().then(|| Alarm::new(AlarmKind::Paused, "the node is stopping"));
         self.replication.groups().missing_quorum().map(|why| Alarm::new(AlarmKind::NoQuorum, why)).or_else(stopping)

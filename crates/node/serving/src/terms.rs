@@ -142,7 +142,6 @@ impl<'a> ServingLoop<'a> {
                 served = true;
                 let owner = Owner { node: groups.me(), incarnation };
                 tracing::info!(%incarnation, "serving term started");
-                self.member.broker.sessions.end_from_earlier_terms(incarnation).await;
                 let end = self.run_term(owner, listeners, &mut unopened, &quit, &stop).await;
                 self.member.quota.revoke();
                 self.member.is_serving.store(false, Ordering::SeqCst);
@@ -262,13 +261,8 @@ impl<'a> ServingLoop<'a> {
         }
     }
 
-    /// Builds the registration command. Uses the older form until the cluster state contains liveness data, so that
-    /// members on older releases can decode it.
     fn registration(&self, node: NodeId, after: Incarnation) -> ClusterChange {
         let (directory, addresses) = (self.member.config.directory, self.member.config.addresses.clone());
-        if self.member.replication.groups().cluster().replica().read().state.liveness().is_unused() {
-            return ClusterChange::RegisterIncarnation { node, directory, addresses, after };
-        }
         let process = self.member.config.process;
         let registration = Registration { node, directory, addresses, after, process };
         ClusterChange::Liveness(Box::new(LivenessChange::Register(registration)))
@@ -312,7 +306,6 @@ impl<'a> ServingLoop<'a> {
         tokio::pin!(lease);
         let ready = async {
             let _ = first.wait_for(|held| *held).await;
-            desired_state::wait_for_inbox_groups(&self.member.replication, owner).await;
             self.others.wait_for_routes(owner.incarnation).await;
             self.member.events.wait_until_started().await;
             crate::events::feed_reader::wait_for_replicas(&self.member.replication).await;

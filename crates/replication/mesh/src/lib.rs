@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod config;
+mod guest_call;
 mod join;
 mod limits;
 mod links;

@@ -2,7 +2,7 @@
 
 use crate::{
     config::{ConfigError, Listen, MeshConfig, MeshTls},
-    join,
+    guest_call, join,
     limits::{CALL_DEADLINE_MAX, SECRET_REJECTION_AGE_MAX, SHUTDOWN_TIMEOUT},
     links::{
         link::PendingCall,
@@ -158,6 +158,28 @@ impl Mesh {
         let late =
             || CallError::Unknown(format!("the join request to {address} timed out after {} ms", deadline.as_millis()));
         tokio::time::timeout(deadline, asking).await.unwrap_or_else(|_| Err(late()))
+    }
+
+    /// Calls the member at `host:port` without using this node's id. Both sides authenticate with the cluster secret.
+    ///
+    /// # Errors
+    /// `Refused` if the other node is not a member yet, or rejects the call.
+    pub async fn call_as_guest(
+        &self,
+        address: &str,
+        kind: u32,
+        payload: Bytes,
+        deadline: Duration,
+    ) -> Result<Bytes, CallError> {
+        let deadline = deadline.min(CALL_DEADLINE_MAX);
+        let request = Request { kind, payload, ..Request::default() };
+
+        match tokio::time::timeout(deadline, guest_call::call(&self.links.local, address, request, deadline)).await {
+            Ok(reply) => reply,
+            Err(_) => {
+                Err(CallError::Unknown(format!("the call to {address} timed out after {} ms", deadline.as_millis())))
+            }
+        }
     }
 
     /// Calls a peer and waits for the response until the deadline. If the direct link has been down for a while, the

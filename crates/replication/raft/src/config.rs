@@ -36,8 +36,6 @@ pub struct GroupsConfig {
     pub retained: RetainedLimits,
     /// Limits of one inbox group. The leader's values apply to all replicas.
     pub inbox_limits: InboxLimits,
-    /// Replaces `inbox_limits` until format 8 is adopted, without which broadcasts could fill the group.
-    pub inbox_limits_before_format_8: Option<InboxLimits>,
     /// Reads the limits per user from the resources, whose bodies are opaque to this crate. The default finds none.
     pub compile_user_limits: fn(Resources) -> Arc<UserLimits>,
     /// Reads the fleets, alert rules and mutes from the resources. The default finds none.
@@ -83,7 +81,6 @@ impl Default for GroupsConfig {
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
             retained: RetainedLimits::default(),
             inbox_limits: INITIAL_INBOX_LIMITS,
-            inbox_limits_before_format_8: None,
             compile_user_limits: |_| Arc::default(),
             compile_fleets: |_| Definitions::default(),
             fleets_revision: |_| 0,

@@ -16,10 +16,6 @@ pub trait FeedSink: Send + Sync + 'static {
     /// Reports that the undelivered entries up to `through` were filtered out, because this node does not need them.
     /// All claims up to `passed_epoch` have then been delivered or skipped. Must not block.
     fn on_skipped(&self, _partition: PartitionId, _through: FeedPosition, _passed_epoch: Option<Epoch>) {}
-    /// No entries are skipped while this returns true.
-    fn needs_all_entries(&self) -> bool {
-        false
-    }
     /// Reports that no more feed entries up to this position will be delivered: each was already delivered, precedes
     /// the start position, was skipped, or was evicted unread. Must not block.
     fn on_progress(&self, _partition: PartitionId, _position: FeedPosition) {}

@@ -20,8 +20,6 @@ pub const CLUSTER_FORMAT_VERSION: u8 = 9;
 /// The newest version of the commands and snapshots of inbox groups.
 pub const NEWEST_INBOX_FORMAT_VERSION: u8 = 8;
 
-/// The newest format version that every release can read. Nodes write it until all members report a newer one.
-pub const BASELINE_FORMAT_VERSION: u8 = 2;
 /// The format versions of partition commands and of the cluster group must be equal, because a node announces only one
 /// version.
 const _: () = assert!(COMMAND_FORMAT_VERSION == CLUSTER_FORMAT_VERSION);

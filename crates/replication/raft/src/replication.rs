@@ -24,7 +24,11 @@ use crate::{
         presence_reads::PresenceReads, queries::Queries, read_point::ReadPoints, reader::Reader, waiters::FanOutSink,
     },
     retained::client::RetainedClient,
-    writes::{cluster_client::ClusterClient, format_adoption, presence_client::PresenceClient},
+    writes::{
+        cluster_client::ClusterClient,
+        format_adoption::{self, FormatHeldBack},
+        presence_client::PresenceClient,
+    },
 };
 use futures_util::future::BoxFuture;
 use rollcall_contracts::{ClaimEndListener, FeedRoutes, InboxRouteSink, LeaseGate, PeerLinks};
@@ -260,10 +264,13 @@ impl Replication {
         self.tasks.spawn(run_until_stopped(self.stop.clone(), Arc::clone(&self.inbox_routes).run(sink)));
     }
 
-    /// Creates the inbox groups and switches the cluster to the newest storage format, if all members agree. Otherwise
-    /// the cluster group's leader retries later.
-    pub fn bootstrap_inbox_groups(&self) -> BoxFuture<'_, ()> {
-        Box::pin(format_adoption::attempt_all(&self.groups, &self.cluster))
+    /// Returns once the cluster has the minimum serving format, and with it the inbox groups. Call it after the cluster
+    /// is formed, and before this node registers.
+    ///
+    /// # Errors
+    /// Fails if the cluster has an older format, and this node's configuration forbids a newer one.
+    pub fn adopt_serving_format(&self) -> BoxFuture<'_, Result<(), FormatHeldBack>> {
+        Box::pin(format_adoption::adopt_serving_format(&self.groups, &self.cluster, &self.state_reads))
     }
 
     /// Transfers the leadership of all groups that this node leads, and waits for the new leaders until a timeout.

@@ -2,7 +2,7 @@
 //! time.
 
 use crate::{
-    RetainedOrigin, RetainedState,
+    RetainedState,
     packed::{PackedMessage, StoredMessage},
     recent::StoredAt,
 };
@@ -14,13 +14,6 @@ use serde::{Deserialize, Serialize};
 pub struct RestoredMessage {
     key: Box<str>,
     message: Box<StoredMessage>,
-}
-
-impl RestoredMessage {
-    /// Removes the time and the publisher, for a cluster that has not adopted [`rollcall_types::formats::RETAINED_ORIGINS`].
-    pub fn remove_origin(&mut self) {
-        RetainedOrigin::remove(&mut self.message.properties);
-    }
 }
 
 impl RetainedState {

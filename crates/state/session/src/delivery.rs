@@ -56,12 +56,6 @@ impl Delivery {
     pub(crate) fn bytes(&self) -> usize {
         message_bytes(&self.message)
     }
-
-    /// Returns true if both deliveries carry the same message. Compares the contents if an id is missing, as with
-    /// messages from nodes that run an older release.
-    pub(crate) fn is_same_message(&self, other: &Delivery) -> bool {
-        if self.id == 0 || other.id == 0 { self.message == other.message } else { self.id == other.id }
-    }
 }
 
 /// A PUBLISH to a client.

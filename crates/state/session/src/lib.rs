@@ -6,7 +6,7 @@
 //!
 //! [`Session`] is the state that can outlive the connection: the outgoing queue, the in-flight messages in both
 //! directions, and the packet identifiers. Its owner lends it to [`Connection::handle`]. It accepts messages while the
-//! client is offline, and can be exported and imported as [`SessionState`].
+//! client is offline.
 //!
 //! This crate performs no I/O and works on decoded, version-independent packets. Permissions, quotas, subscription
 //! matching and cluster state belong to other crates.
@@ -48,5 +48,4 @@ pub use refusal::ConnectRefusal;
 pub use state::inbox::{InboxCursor, InboxProgressReport, InboxStart, ReportDue};
 pub use state::queue::{OfferResult, Queue, QueueLimits, QueueUsage};
 pub use state::session::{AttachParams, DirectResult, EXPIRY_NEVER_S, Session};
-pub use state::stored::{DeliveryMetadata, SessionMessageMetadata, SessionState, StoredDelivery, StoredInFlight};
 pub use state::window_size::InflightLimit;

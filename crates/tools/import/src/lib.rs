@@ -19,6 +19,6 @@ mod testing;
 pub mod users;
 
 pub use files::{Files, TextFile};
-pub use plan::{FallbackBridges, Plan, PolicySet, Resource};
+pub use plan::{Plan, PolicySet, Resource};
 pub use report::{Finding, Location, Report, Severity};
 pub use rollcall_cluster::Policy;

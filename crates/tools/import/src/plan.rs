@@ -13,19 +13,10 @@ pub struct Plan {
     pub policies: Option<PolicySet>,
     /// In the order in which they must be created.
     pub resources: Vec<Resource>,
-    pub before_format_8: FallbackBridges,
     /// The file that lists all bridges, if the import has one.
     pub bridges_from: Option<Location>,
     /// A Rollcall configuration file, without secrets.
     pub configuration: Option<String>,
-    pub report: Report,
-}
-
-/// Replaces the plan's resources if the cluster has not adopted format 8.
-#[derive(Default)]
-pub struct FallbackBridges {
-    pub resources: Vec<Resource>,
-    /// The findings in addition to the plan's.
     pub report: Report,
 }
 

@@ -39,7 +39,7 @@ const PARTS: [(&str, &[&str]); 42] = [
     ("console", &["console"]),
     ("openapi", &["openapi"]),
     ("upgrade", &["upgrade"]),
-    ("upgrade-5", &["upgrade", "--nodes", "5", "--from", "0.3.0"]),
+    ("upgrade-5", &["upgrade", "--nodes", "5", "--from", "0.5.0"]),
     ("soak", &["soak"]),
     ("fleet-kill", &["fleet", "kill"]),
     ("fleet-kill-9", &["fleet", "kill", "--nodes", "9", "--devices", "20000"]),

@@ -1,4 +1,4 @@
-//! Builds the `rollcall` binary of an earlier revision from the git history, for the rolling upgrade test.
+//! Builds the `rollcall` binary of an earlier revision from the git history, for the upgrade tests.
 //!
 //! Results are cached in `target/upgrade/`: one directory per revision with its sources and binary, and one cargo
 //! target directory that all revisions share.

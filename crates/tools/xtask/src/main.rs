@@ -176,7 +176,8 @@ enum Command {
         /// Run only the scenarios whose name contains this text.
         scenario: Option<String>,
     },
-    /// Test a rolling upgrade under load: upgrade from an earlier release to this build, roll back, and upgrade again.
+    /// Test the upgrade from earlier releases: after a full stop, by a backup, and rolling under load with a rollback.
+    /// A rolling upgrade from a release before the previous one must be refused.
     Upgrade {
         /// Number of nodes. With more than three, the load includes devices with their own subscriptions.
         #[arg(long, default_value_t = 3)]

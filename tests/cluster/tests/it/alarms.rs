@@ -2,7 +2,7 @@
 
 use crate::common::{cli, json_of, outcome};
 use crate::presence::events::{next_event, watcher};
-use crate::rules::{api, await_format_7, put_rule as put};
+use crate::rules::{api, put_rule as put};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::http_target::HttpTarget;
 use rollcall_test_cluster::mqtt::Connection;
@@ -24,7 +24,6 @@ fn await_event(events: &mut Connection, topic: &str, name: &str) -> Value {
 #[test]
 fn alarms_are_listed_published_and_sent_to_a_sink() {
     let mut cluster = Cluster::beside_others();
-    await_format_7(&cluster);
     let pager = HttpTarget::start(Ipv4Addr::LOCALHOST.into());
     put(&cluster, "sinks/pager", &json!({"type": "http", "url": pager.url()}));
     let sql = "SELECT * FROM \"$events/alarm_raised\", \"$events/alarm_cleared\" WHERE severity <> 'info'";

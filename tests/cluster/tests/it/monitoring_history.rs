@@ -3,7 +3,7 @@
 use crate::common::{cli, json_of, outcome, total};
 use crate::rules::{api, put_rule as put};
 use rollcall_test_cluster::config::ADMIN;
-use rollcall_test_cluster::{Cluster, Options, deadline, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, Options, deadline};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -22,7 +22,6 @@ fn await_item(cluster: &Cluster, node: usize, path: &str, list: &str, wanted: &V
 #[test]
 fn the_history_survives_the_loss_of_a_node_and_a_restart() {
     let mut cluster = Cluster::beside_others();
-    await_format_8(&cluster);
     put(&cluster, "fleets/cars", &json!({"client_ids": ["car-*"]}));
     let _cars = ["car-1", "car-2"].map(|id| cluster.connect(2, id));
     let counts = await_item(&cluster, 0, FLEET, "history", &json!({"online": 2}));
@@ -63,7 +62,6 @@ fn the_history_survives_the_loss_of_a_node_and_a_restart() {
 #[test]
 fn a_deleted_topic_metric_is_no_longer_exported() {
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
-    await_format_8(&cluster);
     let bytes = || total(&cluster, 0, "rollcall_topic_payload_bytes_total", "received") as u64;
     put(&cluster, "topic-metrics/cars", &json!({"filter": "cars/#"}));
     cluster.connect(0, "car").publish_acknowledged("cars/1", b"abc", false).unwrap();

@@ -1,7 +1,7 @@
 //! The TDMQ-compatible API, called by the published SDKs.
 
 use crate::interop::output_of;
-use crate::rules::{api, await_format_7, put_rule as put};
+use crate::rules::{api, put_rule as put};
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::{Cluster, binary, tools};
 use serde_json::{Value, json};
@@ -32,7 +32,6 @@ fn call_every_action(relay: &[&str]) {
         return;
     }
     let cluster = Cluster::beside_others();
-    await_format_7(&cluster);
     for role in ["admin", "viewer"] {
         put(&cluster, &format!("access-keys/{role}"), &json!({"secret_key": SECRET_KEY, "role": role}));
     }

@@ -5,21 +5,21 @@
 //! under test: a rolling restart under the same load. What does not belong here: bytes by themselves, which the crates that
 //! own them keep.
 //!
+//! A release before the previous one is refused instead (`refused.rs`), and needs a full stop (`full_stop.rs`).
+//!
 //! `ROLLCALL_NODES` sets the size. With more nodes than replicas, the load includes devices with their own subscriptions.
 
 mod devices;
+mod full_stop;
 mod load;
+mod refused;
+mod stored;
 
 use crate::common::{next_message, size};
-use crate::rules::format_gate;
 use load::{Load, attempt};
-use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Delivered, Version};
 use rollcall_test_cluster::{Cluster, Options, binary};
-use rollcall_test_cluster::{
-    config::{ADMIN, KEEP_WAY_BACK},
-    mqtt::user_connect,
-};
+use rollcall_test_cluster::{config::KEEP_WAY_BACK, mqtt::user_connect};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -115,56 +115,28 @@ fn replace(cluster: &mut Cluster, place: usize, program: Option<&Path>, kept: &m
     }
 }
 
-/// A backup leaves a note in the log that earlier releases may not read: it is refused as long as one of them serves.
-fn take_backup(cluster: &Cluster, place: usize) -> Result<bool, String> {
-    let authorization = basic(ADMIN.0, ADMIN.1);
-    let headers = [("Authorization", authorization.as_str())];
-    let answer = http::request(cluster.nodes[place].addresses.admin, "GET", "/api/v1/backup", &headers)?;
-    match answer.status {
-        200 => Ok(true),
-        409 if answer.text().contains("older_members") => Ok(false),
-        status => Err(format!("{status} {}", answer.text())),
-    }
-}
-
-/// Without a way back the log holds what the earlier program does not understand: it ends and says what to do.
-fn going_back_is_refused(cluster: &mut Cluster, place: usize, before: &Path) {
-    cluster.nodes[place].terminate();
-    cluster.nodes[place].ended(STOPPED_WITHIN);
-    cluster.nodes[place].set_program(Some(before));
-    cluster.nodes[place].start();
-    attempt("the earlier program asks for an upgrade", || {
-        let said = cluster.nodes[place].log_end();
-        if said.contains("is newer than this program knows") { Ok(()) } else { Err(said) }
-    });
-    cluster.nodes[place].kill();
-    cluster.nodes[place].set_program(None);
-    cluster.nodes[place].start();
-    cluster.wait_ready();
-}
-
 #[test]
-fn a_rolling_upgrade_loses_nothing_acknowledged() {
+fn a_rolling_upgrade_loses_nothing_acknowledged_or_is_refused() {
     let before: Option<PathBuf> = binary::rollcall_before();
     let nodes = size("ROLLCALL_NODES").unwrap_or(3);
     let options = Options { nodes, program: before.clone(), ..Options::beside_others() };
     let is_scaled_out = nodes > usize::from(options.replicas);
     let mut cluster = Cluster::start(options);
+    if !refused::has_serving_format(&cluster) {
+        return refused::assert_upgrade_is_refused(cluster, before.as_deref());
+    }
+
     // Nodes of one release alone are what each round begins and ends with. The first keeps a way back.
     let rounds: &[(Option<&Path>, bool)] = match &before {
         Some(before) => &[(None, true), (Some(before), false), (None, false)],
         None => &[(None, false)],
     };
-    let had_format_7 = format_gate::has_format_7(&cluster);
-    let had_format_8 = format_gate::has_format_8(&cluster);
-    let had_format_9 = format_gate::has_format_9(&cluster);
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.addresses).collect();
     let load = Load::new(&addresses, cluster.offline_within());
     let mut kept = Kept { step: 0, retained: BTreeMap::new() };
     std::thread::scope(|scope| {
         let mut running = load.start(scope);
-        // The devices must never lose a session, which the oldest releases do not guarantee.
-        if is_scaled_out && had_format_7 {
+        if is_scaled_out {
             let load = &load;
             (0..nodes).for_each(|home| running.add(scope.spawn(move || devices::run(load, home))));
         }
@@ -176,36 +148,10 @@ fn a_rolling_upgrade_loses_nothing_acknowledged() {
                 }
                 replace(&mut cluster, place, *program, &mut kept);
                 running.still_goes_on();
-                let is_mixed = before.is_some() && place + 1 < cluster.nodes.len();
-                if program.is_none() && (is_mixed || *keep_way_back) {
-                    if !had_format_9 {
-                        format_gate::assert_format_9_refused(&cluster, place);
-                    }
-                    if !had_format_8 {
-                        format_gate::assert_format_8_refused(&cluster, place);
-                    }
-                    if !had_format_7 {
-                        format_gate::assert_refused(&cluster, place);
-                    }
-                }
-                // Asked of the newest, while the last one still runs the earlier program.
-                if program.is_none() && place + 2 == cluster.nodes.len() {
-                    attempt("a backup is taken or refused", || take_backup(&cluster, place));
-                }
             }
-        }
-        attempt("a backup is taken once all can read of it", || match take_backup(&cluster, 0)? {
-            true => Ok(()),
-            false => Err("a member is said to run an earlier release".to_owned()),
-        });
-        format_gate::assert_available(&cluster);
-        // A release with the same format can always open the data.
-        if !had_format_9 && let Some(before) = &before {
-            going_back_is_refused(&mut cluster, 2, before);
         }
         println!("{} programs replaced: {}", kept.step, running.ended());
     });
-    // Until inbox groups are founded, a session is lost whose client does not move in time.
-    assert!(before.is_some() || load.sessions_lost() == 0, "{} sessions were lost", load.sessions_lost());
+    assert!(load.sessions_lost() == 0, "{} sessions were lost", load.sessions_lost());
     assert!(load.longest_silence() < SILENCE_MAX, "no node answered for {:?}", load.longest_silence());
 }

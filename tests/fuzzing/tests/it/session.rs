@@ -76,7 +76,6 @@ fn generated_sequences_cover_the_rare_steps() {
         "a late verdict",
         "an answer of another kind",
         "more than Receive Maximum",
-        "another node",
         "SUBACK",
     ] {
         assert!(seen.contains(rare), "{rare}: {seen:?}");

@@ -2,7 +2,7 @@
 //! seed switches kinds of faults off, so that some runs meet one kind alone and others many at once.
 
 use crate::world::{
-    Setting, WITHOUT_INBOXES,
+    Setting,
     chance::Chance,
     network::Weather,
     node::{Boot, PPM},
@@ -129,7 +129,7 @@ pub struct Plan {
     pub snapshot_every: u64,
     /// Offline records are forgotten after this.
     pub offline_record_keep_ms: Ms,
-    /// Whether the cluster has inbox groups.
+    /// Whether subscribers use the inbox groups.
     pub inboxes: bool,
     /// In a fleet, the probability that a process starts without filtered feeds, and likewise without pattern routes.
     pub switched_off_percent: u64,
@@ -240,9 +240,7 @@ impl Plan {
     pub(crate) fn setting(&self) -> Setting {
         let Plan { seed, nodes, partitions, replicas, snapshot_every, lease_ms, .. } = *self;
         let Plan { feed_entries_max, offline_record_keep_ms, .. } = *self;
-        let format_version_max = if self.inboxes { u8::MAX } else { WITHOUT_INBOXES };
-        let groups =
-            GroupsConfig { feed_entries_max, offline_record_keep_ms, format_version_max, ..GroupsConfig::default() };
+        let groups = GroupsConfig { feed_entries_max, offline_record_keep_ms, ..GroupsConfig::default() };
         Setting { seed, nodes, partitions, holders: nodes, replicas, snapshot_every, lease_ms, groups }
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     },
 };
 use async_trait::async_trait;
-use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions, MemorySessions};
+use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions};
 use rollcall_cluster::{LeaseTerms, ProcessIdentity};
 use rollcall_contracts::{PerCapacity, PerRate};
 use rollcall_controller::NodeLeaseGate;
@@ -62,7 +62,6 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, pause_ms: u32
             lease: gate.clone(),
             admission: surroundings.clone(),
             peers: forwarder.clone(),
-            sessions: Arc::new(MemorySessions::default()),
             connections,
         },
         Extensions {
@@ -72,7 +71,6 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, pause_ms: u32
             owners: Some(Arc::new(MeshOwnerLinks(groups.clone()))),
             scale_out: groups.scale_out().clone(),
             session_links: Some(Arc::new(MeshSessionLinks { groups, forwarder: forwarder.clone() })),
-            event_progress: Some(progress.clone()),
             resources: catalog.clone(),
             ..Extensions::default()
         },

@@ -99,12 +99,6 @@ pub fn rolling_restart(plan: Plan) -> Outcome {
     run_script(plan, None, Run::rolling_restart)
 }
 
-/// Upgrades one node after the other of a cluster without inbox groups. They are founded when the last is back, and no sooner.
-#[must_use]
-pub fn upgrade(plan: Plan) -> Outcome {
-    run_script(Plan { inboxes: false, ..plan }, None, Run::upgrade)
-}
-
 /// All nodes but the last leave, one after the other, while messages wait. The first has died before.
 #[must_use]
 pub fn scale_in(plan: Plan) -> Outcome {
@@ -222,24 +216,6 @@ impl Run {
             self.all_serve()?;
         }
         Ok(())
-    }
-
-    fn upgrade(&mut self) -> Verdict {
-        for node in 1..=self.plan.nodes {
-            self.all_serve()?;
-            self.world.node(node).seat().inspect(|seat| seat.stop.cancel());
-            self.within(SERVES_WITHIN_MS, |run| {
-                served(!run.world.runs(node), || format!("node {node} does not exit"))
-            })?;
-            self.pass(TRIES_END_MS)?;
-            let founded =
-                self.world.nodes.values().filter_map(Node::replication).any(|r| r.groups().inboxes_bootstrapped());
-            served(!founded, || format!("inbox groups are founded without node {node}"))?;
-            self.world.node(node).upgrade();
-            self.world.start(node);
-        }
-        self.messages_pile_up()?;
-        self.messages_arrive()
     }
 
     fn scale_in(&mut self) -> Verdict {

@@ -44,7 +44,7 @@ struct Session {
 impl Subscribers {
     pub(super) fn new(plan: &Plan) -> Self {
         let session = |group| Arc::new(Session { group, subscribed: false.into(), messages: Mutex::default() });
-        let sessions = InboxGroup::all(plan.partitions).map(session).collect();
+        let sessions = if plan.inboxes { InboxGroup::all(plan.partitions).map(session).collect() } else { Vec::new() };
         Subscribers { sessions, chance: Chance::new(plan.seed, &[8]), serial: 0, away: false }
     }
 
@@ -57,8 +57,7 @@ impl Subscribers {
                 continue;
             }
             let node = &world.nodes[&NodeId(self.chance.between(1, plan.nodes))];
-            let member =
-                node.member().filter(|member| node.serves() && member.replication.groups().inboxes_bootstrapped());
+            let member = node.member().filter(|_| node.serves());
             let Some(member) = member.cloned() else { continue };
             self.serial += 1;
             let (session, serial) = (Arc::clone(session), self.serial);

@@ -294,11 +294,7 @@ impl Fleet {
         if let Some(membership) = &self.membership {
             membership.check_complete(self.context.judge.cluster())?;
         }
-        self.context.world.nodes.values().filter(|node| !node.is_destroyed).try_for_each(|node| {
-            is_ready(node)?;
-            let has_inboxes = node.replication().is_some_and(|replication| replication.groups().inboxes_bootstrapped());
-            if has_inboxes { Ok(()) } else { Err(("majority_serves", format!("node {} has no inbox groups", node.id))) }
-        })
+        self.context.world.nodes.values().filter(|node| !node.is_destroyed).try_for_each(is_ready)
     }
 
     fn pass(&mut self, ms: u64) -> Verdict {

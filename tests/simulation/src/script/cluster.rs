@@ -7,7 +7,7 @@ use crate::{
     },
     script::{Check, Setup, ensure},
     world::{
-        Pending, Setting, WITHOUT_INBOXES, World,
+        Pending, Setting, World,
         journal::Journal,
         network::Cut,
         node::{Boot, Node, identity},
@@ -23,7 +23,7 @@ use rollcall_cluster::{
 use rollcall_forwarding::Forwarder;
 use rollcall_resources::DynResourceKind;
 use rollcall_serving::Member;
-use rollcall_types::{GroupId, InboxGroup, NodeId, QoS, formats};
+use rollcall_types::{GroupId, InboxGroup, NodeId, QoS};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The timeout of a step that must succeed.
@@ -46,40 +46,22 @@ impl Cluster {
     /// Returns when all nodes are ready.
     #[must_use]
     pub fn start(setup: Setup) -> Cluster {
-        let Setup {
-            seed,
-            nodes,
-            holders,
-            partitions,
-            replicas,
-            lease_ms,
-            pause_ms,
-            groups,
-            broker,
-            old_format_node,
-            integration,
-        } = setup;
-        let (snapshot_every, has_inboxes) =
-            (groups.entries_per_snapshot, groups.format_version_max >= formats::INBOXES && old_format_node.is_none());
+        let Setup { seed, nodes, holders, partitions, replicas, lease_ms, pause_ms, groups, broker, integration } =
+            setup;
+        let snapshot_every = groups.entries_per_snapshot;
         let setting = Setting { seed, nodes, partitions, holders, replicas, snapshot_every, lease_ms, groups };
         let spools = Mutex::new(BTreeMap::new());
-        let program = move |mut boot: Boot| {
+        let program = move |boot: Boot| {
             if integration {
                 boot.stores
                     .spools
                     .get_or_init(|| spools.lock().entry(boot.me).or_insert_with(SpoolStore::create).clone());
             }
-            if old_format_node == Some(boot.me.0) && boot.number == 1 {
-                boot.common.config.format_version_max = WITHOUT_INBOXES;
-            }
             Box::pin(program::run(boot, None, pause_ms, broker.clone())) as _
         };
         let world = World::running(&setting, Journal::default(), Arc::new(program));
         let mut cluster = Cluster { world, sessions: Mutex::default() };
-        cluster.until("all nodes are ready", |cluster| {
-            let knows_inboxes = |node| cluster.member(node).replication.groups().inboxes_bootstrapped();
-            (1..=nodes).all(|node| cluster.is_ready(node) && (!has_inboxes || knows_inboxes(node)))
-        });
+        cluster.until("all nodes are ready", |cluster| (1..=nodes).all(|node| cluster.is_ready(node)));
         // A SUBACK shows that the node's streams are established, so that scripts start with complete route tables.
         for node in 1..=nodes {
             let probe = cluster.connect(node, Connect::clean("probe"));

@@ -28,8 +28,6 @@ pub struct Setup {
     pub pause_ms: u32,
     pub groups: GroupsConfig,
     pub broker: BrokerConfig,
-    /// This node keeps the cluster at a format without inbox groups until it is restarted.
-    pub old_format_node: Option<u64>,
     /// The nodes also run data rules and sinks. Only a republish sink works, because there are no sockets.
     pub integration: bool,
 }
@@ -47,7 +45,6 @@ impl Default for Setup {
             pause_ms: crate::cluster::plan::PAUSE_MS,
             groups,
             broker,
-            old_format_node: None,
             integration: false,
         }
     }

@@ -31,7 +31,7 @@ use rollcall_cluster::{ClusterBootstrap, planner};
 use rollcall_contracts::LeaseGate as _;
 use rollcall_raft::{GroupsConfig, HostedPartition, Replication};
 use rollcall_storage::simulation;
-use rollcall_types::{GroupId, NodeId, Owner, PartitionId, formats};
+use rollcall_types::{GroupId, NodeId, Owner, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -44,8 +44,6 @@ use std::{
 
 /// Longest time for anything that must come true, in simulated milliseconds.
 pub const WITHIN: u64 = 60_000;
-/// The newest format of nodes that found no inbox groups. Their worlds run faster.
-pub(crate) const WITHOUT_INBOXES: u8 = formats::INBOXES - 1;
 
 /// What a world is made of.
 #[derive(Clone, Debug)]
@@ -80,7 +78,7 @@ impl Setting {
             replicas: 3,
             snapshot_every: 20_000,
             lease_ms: 5000,
-            groups: GroupsConfig { format_version_max: WITHOUT_INBOXES, ..GroupsConfig::default() },
+            groups: GroupsConfig::default(),
         }
     }
 }

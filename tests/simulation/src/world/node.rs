@@ -179,11 +179,6 @@ impl Node {
         self.is_destroyed = true;
     }
 
-    /// Its next process is willing to write every format.
-    pub(crate) fn upgrade(&mut self) {
-        self.common.config.format_version_max = u8::MAX;
-    }
-
     /// Sets the clock of a node that is down ahead.
     pub(crate) fn advance_clock(&mut self, ms: u64) {
         assert!(self.is_down());

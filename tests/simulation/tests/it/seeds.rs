@@ -1,8 +1,6 @@
 //! A short campaign. `cargo xtask simulate` runs more.
 
-use rollcall_test_simulation::{
-    Plan, Summary, Weather, campaign, libfaketime, rolling_restart, run_seed, scale_in, upgrade,
-};
+use rollcall_test_simulation::{Plan, Summary, Weather, campaign, libfaketime, rolling_restart, run_seed, scale_in};
 
 /// Seeds of the short campaign.
 const SEEDS: u64 = 24;
@@ -84,12 +82,6 @@ fn no_query_waits_for_an_election_while_five_nodes_are_restarted_in_turn() {
         });
         assert!(outcome.failure.is_none(), "{}", outcome.report());
     }
-}
-
-#[test]
-fn inbox_groups_are_created_when_the_last_node_is_upgraded() {
-    let outcome = upgrade(Plan { nodes: 3, ..Plan::new(0) });
-    assert!(outcome.failure.is_none() && outcome.figures.messages > 20, "{}", outcome.report());
 }
 
 #[test]

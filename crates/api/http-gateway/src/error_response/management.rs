@@ -204,14 +204,9 @@ impl From<RestoreError> for Problem {
                 "the backup is from a cluster with a different number of partitions; create a new cluster \
                  with the same number (`partitions` in [cluster])",
             ),
-            RestoreError::NoInboxGroups => conflict(
-                "no_inboxes",
-                "the backup contains sessions, but this cluster has no inbox groups; run this release on all \
-                 nodes, without `keep_way_back` in [cluster]",
-            ),
             RestoreError::FormatNotAdopted => Problem::OLDER_MEMBERS.with_detail(
-                "the backup contains resources in a stored format that this cluster does not use yet, or other such data; \
-                 run this release on all nodes, without cluster.keep_way_back, and send the backup again",
+                "the cluster has not adopted the stored format that the backup needs; /readyz says why. Send the backup \
+                 again afterwards",
             ),
             RestoreError::NotEmpty => conflict(
                 "not_empty",
@@ -252,7 +247,6 @@ impl From<ControlError> for Problem {
             ControlError::NotSubscribed => Problem::NOT_SUBSCRIBED,
             ControlError::NotAuthorized => Problem::FILTER_FORBIDDEN,
             ControlError::LimitReached => Problem::SUBSCRIPTIONS_LIMIT,
-            ControlError::ConditionsUnavailable => Problem::OLDER_MEMBERS,
             ControlError::LookupFailed(error) => Problem::from(error),
             ControlError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),
         }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use rollcall_api_model as api;
 use rollcall_cluster::{MOSQUITTO_VARIABLE_HINT, ManagedChange, Policy, PolicyError};
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_types::formats;
 
 const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}, of which only effect and actions are required";
 const DRY_RUN_ERROR: &str =
@@ -85,12 +84,6 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) ->
 
 /// Checks what [`Policy::validate`] cannot, because it depends on the cluster's state.
 pub(super) fn check_storable(call: &Call<'_>, policy: &Policy) -> Result<(), Problem> {
-    // A member of an earlier release would apply such a deny policy to every client.
-    if policy.is_for_anonymous_clients()
-        && call.read_state(rollcall_cluster::ClusterState::format_version_in_use)? < formats::ANONYMOUS_POLICIES
-    {
-        return Err(Problem::OLDER_MEMBERS);
-    }
     // Reject patterns with Mosquitto variables, unless the identical policy is already stored, so that an exported
     // policy list can still be applied.
     if policy.pattern_with_mosquitto_variable().is_some()

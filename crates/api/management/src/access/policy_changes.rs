@@ -69,10 +69,6 @@ fn describe_value(error: &PolicyError) -> String {
 }
 
 async fn apply(call: &Call<'_>, change: ManagedChange) -> Result<api::PolicyChangeResult, Problem> {
-    let is_new_command = matches!(change, ManagedChange::SetPolicies(_));
-    if is_new_command && call.read_state(|state| state.format_version_in_use() < change.format_version())? {
-        return Err(Problem::OLDER_MEMBERS);
-    }
     call.submit_change(Condition::Always, change).await?;
     Ok(result(call, &call.read_state(|state| state.policies().to_vec())?))
 }

@@ -7,7 +7,6 @@ use rollcall_api_model as api;
 use rollcall_cluster::{Condition, ManagedChange, RevocationList, RevocationListUpdate};
 use rollcall_http_gateway::{error_response::Problem, request::body, response::json};
 use rollcall_tls::verify_revocation_list;
-use rollcall_types::formats;
 
 const TOO_LARGE: Problem =
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "the revocation list is larger than 16 MiB");
@@ -64,13 +63,9 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
     // The issuer may just have been registered through another node.
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
     let mut authorities = call.deps.access.listener_trust().authorities;
-    let format = call.read_state(|state| {
+    call.read_state(|state| {
         authorities.extend(state.access().authorities().values().map(|authority| authority.der.clone()));
-        state.format_version_in_use()
     })?;
-    if format < formats::REVOCATION_LISTS {
-        return Err(Problem::OLDER_MEMBERS);
-    }
     let verified = call.deps.runtime.spawn_blocking(move || verify_revocation_list(&file, &authorities)).await;
     let list = verified.map_err(|_| INVALID)?.map_err(|error| with_cause(request, INVALID, &error.to_string()))?;
     let early_s = list.this_update_s.saturating_sub(call.deps.access.wall_time().unix_ms() / 1000);

@@ -15,7 +15,6 @@ use rollcall_cluster::{
 };
 use rollcall_contracts::Role;
 use rollcall_http_gateway::{error_response::Problem, response::json};
-use rollcall_types::formats;
 use std::sync::Arc;
 
 const BODY_ERROR: &str = "the body must be {\"role\":\"viewer|operator|admin\",\"scopes\":[\"status|call|publish|read|plan\"],\"fleets\":[\"…\"],\"expires_in_s\":3600,\"remark\":\"…\"}; role is required; expires_at (Unix time in milliseconds) may replace expires_in_s";
@@ -152,9 +151,6 @@ async fn checked_restriction(
     restriction.validate(given.role.into()).map_err(|error| invalid(error.to_string()))?;
     // A fleet may just have been created through another node.
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
-    if call.read_state(ClusterState::format_version_in_use)? < formats::RESTRICTED_TOKENS {
-        return Err(with_cause(request, Problem::OLDER_MEMBERS, "scopes and fleets need stored format 9"));
-    }
     for name in given.fleets.iter().flatten() {
         if call.read_state(|state| state.resources().get(&ResourceKey::new(FLEET_KIND, name)).is_none())? {
             return Err(invalid(format!("there is no fleet named {name:?}")));

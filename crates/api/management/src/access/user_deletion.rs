@@ -29,9 +29,6 @@ pub(crate) async fn delete(call: &Call<'_>, request: &mut Request) -> Result<Res
         user.validate().map_err(|error| user_problem(error).with_position(position))?;
     }
     let change = ManagedChange::DeleteUsers(usernames.into_iter().collect());
-    if call.read_state(|state| state.format_version_in_use() < change.format_version())? {
-        return Err(Problem::OLDER_MEMBERS);
-    }
     call.submit_change(Condition::Always, change).await?;
     Ok(condition::no_content())
 }

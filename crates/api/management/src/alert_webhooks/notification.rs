@@ -38,7 +38,7 @@ pub(super) async fn send(
     }
     let record = record(name, &alert_rule, &rule).map_err(failed)?;
     let object = format!("{}/{name}", SinkKind::PATH);
-    integration::audit(call, AuditAction::TestConnection, &object, &sink.endpoint).await?;
+    call.record_audit(AuditAction::TestConnection, &object, &sink.endpoint).await?;
     let result = integration::run(call, call.deps.integration.send_test_record(name, &sink, record)).await?;
     result.map_err(|error| failed(error.message))
 }

@@ -18,7 +18,6 @@ pub(crate) struct Versions<T> {
 
 #[derive(Default)]
 pub(crate) struct ChangeSet {
-    pub(super) format: u8,
     /// As in [`ClusterState::stored_policies`].
     pub(super) policies: Option<Versions<Vec<Policy>>>,
     pub(super) deleted_users: BTreeSet<String>,
@@ -47,7 +46,7 @@ impl ChangeSet {
     pub(crate) fn new(state: &ClusterState) -> Self {
         let resources = Versions { before: state.resources().clone(), after: state.resources().clone() };
         let stored_sso_names = sso_names::users_with_prefix(state).take(QUOTED_MAX + 1).cloned().collect();
-        ChangeSet { format: state.format_version_in_use(), resources, stored_sso_names, ..ChangeSet::default() }
+        ChangeSet { resources, stored_sso_names, ..ChangeSet::default() }
     }
 
     /// Returns `None` for a kind of change that has no findings. The match is exhaustive, so that no new kind is missed.

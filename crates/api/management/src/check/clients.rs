@@ -9,7 +9,7 @@ use rollcall_contracts::{
 use rollcall_manifest::{POLICIES, USERS};
 use rollcall_presence::{ClientFilter, ClientSearch, FoundClient};
 use rollcall_search::{SearchPage, SearchText, Window};
-use rollcall_types::{ClientId, ClusterTime, formats};
+use rollcall_types::{ClientId, ClusterTime};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -47,11 +47,6 @@ pub(super) async fn of_policies(live: &Live, changes: &ChangeSet) -> (ClusterPol
         (DISCONNECTED, "clients that may no longer connect", total.clients_losing_connect),
         ("publishes_denied", "clients that lose a permission to publish (at least)", total.clients_losing_publish),
         ("subscriptions_suspended", "subscriptions suspended", total.subscriptions_suspended),
-        (
-            "subscriptions_removed",
-            "subscriptions removed permanently (the cluster has not adopted format 8)",
-            total.subscriptions_removed,
-        ),
     ];
     let mut findings = Vec::new();
     for (code, label, count) in losses.into_iter().filter(|(.., count)| *count > 0) {
@@ -74,7 +69,7 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
     let mut sessions = BTreeMap::<&String, (Tally, u64)>::new();
     let search = SessionSearch { text: SearchText::new(only.unwrap_or_default()), ..SessionSearch::default() };
     let page = |window| live.deps.diagnostics.search_sessions(search.clone(), window);
-    let all_sessions = visit_pages(live, changes, page, |session| {
+    let all_sessions = visit_pages(live, page, |session| {
         if let Some(name) = names.get(&*session.username) {
             let (tally, queued) = sessions.entry(name).or_default();
             tally.add(&session.client_id);
@@ -84,7 +79,7 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
     .await;
     let mut online = BTreeMap::<&String, Tally>::new();
     let filter = ClientFilter { username: only.map(str::to_owned), online: Some(true), ..ClientFilter::default() };
-    let all_clients = visit_clients(live, changes, filter, |FoundClient { summary, .. }| {
+    let all_clients = visit_clients(live, filter, |FoundClient { summary, .. }| {
         if let Some(name) = names.get(&*summary.username) {
             online.entry(name).or_default().add(&summary.client_id);
         }
@@ -111,7 +106,7 @@ pub(super) async fn of_block_rule(live: &Live, changes: &ChangeSet) -> Vec<Chang
         BlockKind::Username | BlockKind::Address => {}
     }
     let (compiled, mut online, mut offline) = (CompiledBlockRules::new([rule]), Tally::default(), Tally::default());
-    let all = visit_clients(live, changes, filter, |FoundClient { summary, address }| {
+    let all = visit_clients(live, filter, |FoundClient { summary, address }| {
         let ip = ip_of(&address);
         if compiled
             .find_blocking_rule(Some(summary.client_id.as_str()), &summary.username, ip, ClusterTime(0))
@@ -135,7 +130,7 @@ pub(super) async fn of_demoted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
     let mut findings = Vec::new();
     for (name, (_, role)) in &changes.roles {
         if *role == Role::Client {
-            findings.extend(match count_suspended(live, changes, name).await {
+            findings.extend(match count_suspended(live, name).await {
                 Some(0) => None,
                 Some(count) => Some(ChangeFinding::warning(
                     "subscriptions_suspended",
@@ -150,10 +145,10 @@ pub(super) async fn of_demoted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
     findings
 }
 
-async fn count_suspended(live: &Live, changes: &ChangeSet, username: &str) -> Option<u64> {
+async fn count_suspended(live: &Live, username: &str) -> Option<u64> {
     let mut addresses = BTreeMap::<ClientId, IpAddr>::new();
     let filter = ClientFilter { username: Some(username.to_owned()), ..ClientFilter::default() };
-    visit_clients(live, changes, filter, |FoundClient { summary, address }| {
+    visit_clients(live, filter, |FoundClient { summary, address }| {
         addresses.insert(summary.client_id, ip_of(&address));
     })
     .await?;
@@ -186,26 +181,17 @@ fn ip_of(address: &str) -> IpAddr {
     address.parse().map_or(Ipv4Addr::UNSPECIFIED.into(), |address: SocketAddr| address.ip())
 }
 
-async fn visit_clients(
-    live: &Live,
-    changes: &ChangeSet,
-    filter: ClientFilter,
-    visit: impl FnMut(FoundClient),
-) -> Option<()> {
+async fn visit_clients(live: &Live, filter: ClientFilter, visit: impl FnMut(FoundClient)) -> Option<()> {
     let search = ClientSearch { filter, ..ClientSearch::default() };
-    visit_pages(live, changes, |window| live.deps.queries.search_clients(search.clone(), window), visit).await
+    visit_pages(live, |window| live.deps.queries.search_clients(search.clone(), window), visit).await
 }
 
 /// Returns `None` if some rows were not visited.
 async fn visit_pages<R, E, F: Future<Output = Result<SearchPage<R>, E>>>(
     live: &Live,
-    changes: &ChangeSet,
     search: impl Fn(Window) -> F,
     mut visit: impl FnMut(R),
 ) -> Option<()> {
-    if changes.format < formats::SEARCH {
-        return None;
-    }
     let (_slot, mut after) = (live.query(live.search_slots.acquire()).await?, None);
     loop {
         let page = live.query(search(Window::new(false, after, PAGE_ROWS))).await?;

@@ -11,7 +11,6 @@ use futures_util::{StreamExt as _, stream};
 use rollcall_api_model::ChangeFinding;
 use rollcall_cluster::{ResourceKey, Resources};
 use rollcall_resources::{AlertRuleKind, ResourceKind as _, RuleKind, SinkKind};
-use rollcall_types::formats;
 use std::collections::BTreeSet;
 
 /// Returns the names of the webhooks that the changes touch and keep.
@@ -32,12 +31,8 @@ fn of_inactive(resources: &Resources, name: &str) -> Option<ChangeFinding> {
 }
 
 /// Returns why a resync that has started does not deliver the open alerts.
-pub(crate) fn of_resync(resources: &Resources, format: u8, sink: &str) -> Vec<ChangeFinding> {
-    let too_early = (format < formats::ALERT_RESYNC && resources.count(AlertRuleKind::PATH) > 0).then(|| {
-        let message = "a resync omits the open alerts until the cluster's upgrade is finished";
-        ChangeFinding::warning("alerts_not_sent", SinkKind::PATH, sink, message)
-    });
-    too_early.into_iter().chain(of_inactive(resources, sink).filter(|_| has_webhook(resources, sink))).collect()
+pub(crate) fn of_resync(resources: &Resources, sink: &str) -> Vec<ChangeFinding> {
+    of_inactive(resources, sink).filter(|_| has_webhook(resources, sink)).into_iter().collect()
 }
 
 /// Headers are write-only, so a user who adds one cannot see that it replaces the others.

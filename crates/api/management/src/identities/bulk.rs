@@ -4,7 +4,7 @@ use super::{
     FULL, INVALID,
     effects::{self, Changes},
     json::{into_change, new_client_id, with_keys},
-    merge_error, require_format,
+    merge_error,
 };
 use crate::{call::Call, download};
 use actix_http::{Payload, Request, Response, StatusCode};
@@ -12,7 +12,7 @@ use actix_web::rt::time::timeout;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use rollcall_api_model as api;
-use rollcall_cluster::{AuditAction, ClusterState};
+use rollcall_cluster::AuditAction;
 use rollcall_contracts::{DeviceIdentities, IdentitiesUnavailable, StreamTruncated};
 use rollcall_http_gateway::{
     body::Body,
@@ -23,7 +23,7 @@ use rollcall_http_gateway::{
 };
 use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityPageQuery, KeyUpdate, Precondition};
 use rollcall_resources::decode_json;
-use rollcall_types::{ClientId, PartitionId, formats};
+use rollcall_types::{ClientId, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -99,7 +99,6 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
 
 impl Import<'_> {
     async fn run(&mut self, payload: &mut Payload) -> Result<(), Stopped> {
-        require_format(self.call)?;
         let _permit = self.call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
         self.call.record_audit(AuditAction::ImportDeviceIdentities, "", "").await?;
         let mut line = Vec::new();
@@ -139,7 +138,6 @@ impl Import<'_> {
 
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
-        effects::check_format(self.call, &batch)?;
         let previewed = self.preview(&batch).await?;
         let first_rejected =
             |all: &[IdentityOutcome]| all.iter().position(|one| *one == IdentityOutcome::TooManyProperties);
@@ -157,11 +155,7 @@ impl Import<'_> {
         if count(IdentityOutcome::Full) > 0 { Err(FULL.into()) } else { Ok(()) }
     }
 
-    /// Returns no outcomes if the cluster's format has no previews.
     async fn preview(&self, batch: &Changes) -> Result<Vec<IdentityOutcome>, Problem> {
-        if self.call.read_state(ClusterState::format_version_in_use)? < formats::IDENTITY_PREVIEWS {
-            return Ok(Vec::new());
-        }
         Ok(with_retries(|| self.call.in_runtime(self.call.deps.identities.preview(batch.to_vec()))).await?.0)
     }
 
@@ -227,7 +221,6 @@ fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientI
 )]
 pub(crate) async fn export(call: &Call<'_>, request: &mut Request) -> Result<Response<Body>, Problem> {
     body::ignore(request).await?;
-    require_format(call)?;
     call.record_audit(AuditAction::ReadDeviceKeys, "", "all identities").await?;
     let (sender, receiver) = mpsc::channel(BUFFERED_PAGES_MAX);
     // The task exits when the export is complete or the response is dropped.

@@ -2,31 +2,15 @@
 
 use crate::call::Call;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rollcall_cluster::ClusterState;
 use rollcall_contracts::ControlError;
 use rollcall_http_gateway::error_response::Problem;
 use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityUpdate, KeyUpdate};
-use rollcall_types::{ClientId, formats};
+use rollcall_types::ClientId;
 
 const STATUS_BATCH_MAX: usize = 1000;
 const KICK_CONCURRENCY: usize = 32;
 
 pub(super) type Changes = [(ClientId, IdentityChange)];
-
-/// An earlier release would reserve the client id of a keyless identity, and cannot read a merge.
-pub(super) fn check_format(call: &Call<'_>, changes: &Changes) -> Result<(), Problem> {
-    let needed = changes.iter().filter_map(|(_, change)| match change {
-        IdentityChange::Merge(_) => Some(formats::PROPERTY_MERGES),
-        IdentityChange::Put(update) => update.is_keyless().then_some(formats::KEYLESS_IDENTITIES),
-        IdentityChange::Delete | IdentityChange::Restore(_) => None,
-    });
-    if let Some(needed) = needed.max()
-        && call.read_state(ClusterState::format_version_in_use)? < needed
-    {
-        return Err(Problem::OLDER_MEMBERS);
-    }
-    Ok(())
-}
 
 fn updates<'a>(
     changes: &'a Changes,

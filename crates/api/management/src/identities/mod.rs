@@ -11,13 +11,13 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use json::{into_change, new_client_id, summary};
 pub(super) use json::{with_keys, without_keys};
 use rollcall_api_model as api;
-use rollcall_cluster::{AuditAction, ClusterState, Condition};
+use rollcall_cluster::{AuditAction, Condition};
 use rollcall_contracts::IdentitiesUnavailable;
 use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
 use rollcall_identities::{
     Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, KeyUpdate, PROPERTIES_MAX, Precondition,
 };
-use rollcall_types::{ClientId, PartitionId, formats};
+use rollcall_types::{ClientId, PartitionId};
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
@@ -40,17 +40,8 @@ fn merge_error(client_id: &ClientId) -> String {
     format!("with its stored properties, {:?} would have more than {PROPERTIES_MAX}", client_id.as_str())
 }
 
-/// A member that runs an earlier release could not read identities, and would not understand a query for them.
-pub(super) fn require_format(call: &Call<'_>) -> Result<(), Problem> {
-    match call.read_state(ClusterState::format_version_in_use)? {
-        formats::IDENTITIES.. => Ok(()),
-        _ => Err(Problem::OLDER_MEMBERS),
-    }
-}
-
 /// Runs the query on every partition, and returns the pages in the order of the partitions.
 pub(super) async fn query_all(call: &Call<'_>, query: &IdentityPageQuery) -> Result<Vec<IdentityPage>, Problem> {
-    require_format(call)?;
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let store = &call.deps.identities;
     let pages = stream::iter(0..store.partitions()).map(|partition| store.page(PartitionId(partition), query.clone()));
@@ -92,7 +83,6 @@ fn merge(pages: Vec<IdentityPage>, limit: usize) -> (Vec<(ClientId, Identity)>, 
 }
 
 async fn find(call: &Call<'_>, client_id: &ClientId) -> Result<Identity, Problem> {
-    require_format(call)?;
     call.in_runtime(call.deps.identities.get(client_id)).await?.ok_or(NOT_FOUND)
 }
 
@@ -149,7 +139,6 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> R
         Ok(valid) => valid,
         Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
     };
-    require_format(call)?;
     let before = call.in_runtime(call.deps.identities.usage(&client_id)).await?;
     let has_other_login = before.holder.is_some() && !before.identity.is_some_and(|identity| identity.has_keys());
     let status = match change(call, &client_id, update, AuditAction::PutDeviceIdentity, &summary).await? {
@@ -188,9 +177,7 @@ async fn change(
     action: AuditAction,
     summary: &str,
 ) -> Result<IdentityOutcome, Problem> {
-    require_format(call)?;
     let changes = [(client_id.clone(), change)];
-    effects::check_format(call, &changes)?;
     call.record_audit(action, client_id.as_str(), summary).await?;
     let outcomes = call.in_runtime(call.deps.identities.change(changes.to_vec())).await?;
     effects::disconnect_disabled(call, &changes, &outcomes).await?;

@@ -1,6 +1,6 @@
 //! The endpoints that list the records that block a sink, and skip one of them.
 
-use super::{audit, record_response, run};
+use super::{record_response, run};
 use crate::{call::Call, condition};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub(crate) async fn skip(call: &Call<'_>, name: &str, position: &str) -> Result<
     let records = run(call, call.deps.integration.blocking_records(name)).await?;
     let blocking = records.into_iter().find(|one| one.position == position).ok_or(NOT_BLOCKING)?;
     let message = blocking.record.map(|record| format!(" message={}", record.id)).unwrap_or_default();
-    audit(call, AuditAction::SkipRecord, name, &format!("position={position}{message}")).await?;
+    call.record_audit(AuditAction::SkipRecord, name, &format!("position={position}{message}")).await?;
     run(call, call.deps.integration.skip_record(name, position)).await?;
     Ok(condition::no_content())
 }

@@ -62,7 +62,7 @@ async fn test<K: ResourceKind>(
         ConnectorSettings::Sink(sink) => sink.endpoint.clone(),
         ConnectorSettings::Source(source) => source.endpoint(),
     };
-    integration::audit(call, AuditAction::TestConnection, &format!("{}/{name}", K::PATH), &endpoint).await?;
+    call.record_audit(AuditAction::TestConnection, &format!("{}/{name}", K::PATH), &endpoint).await?;
     let result = integration::run(call, call.deps.integration.test_connection(name, settings)).await?;
     let hint = warning.map(|warning| format!("; {}", warning.message)).unwrap_or_default();
     let error = result.as_ref().err().map(|error| format!("{error}{hint}"));

@@ -12,10 +12,9 @@ pub(super) mod trace;
 use crate::{call::Call, messaging::message::message_response};
 use actix_http::StatusCode;
 use rollcall_api_model as api;
-use rollcall_cluster::{AuditAction, ClusterState};
 use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters};
 use rollcall_resources::integration::IntegrationError;
-use rollcall_types::{Message, Record, formats};
+use rollcall_types::{Message, Record};
 use std::pin::pin;
 
 const LIMIT_DEFAULT: u64 = 100;
@@ -35,15 +34,6 @@ fn record_response(Record { id, client_id, username, address, message }: Record)
 fn limit(parameters: &Parameters<'_>) -> Result<usize, Problem> {
     let limit = parameters.number("limit", 1..=LIMIT_MAX, "limit must be an integer from 1 to 1000")?;
     Ok(limit.unwrap_or(LIMIT_DEFAULT) as usize)
-}
-
-/// Records an action whose audit record needs format 8. A leader of an earlier release could not decode it, so the
-/// request would time out instead of failing.
-pub(super) async fn audit(call: &Call<'_>, action: AuditAction, object: &str, detail: &str) -> Result<(), Problem> {
-    if call.read_state(ClusterState::format_version_in_use)? < formats::SINK_AUDIT {
-        return Err(Problem::OLDER_MEMBERS);
-    }
-    call.record_audit(action, object, detail).await
 }
 
 /// Runs a request that queries the inbox groups and may read spools.
@@ -77,7 +67,6 @@ pub(super) async fn run<T>(
             "the record may be written already; skip it when the database is available",
         ),
         IntegrationError::ChangePending => crate::resources::problems::CHANGE_PENDING,
-        IntegrationError::FormatNotAdopted => Problem::OLDER_MEMBERS,
         IntegrationError::Unavailable => {
             Problem::unavailable("no_quorum", "an inbox group did not respond in time; retry")
         }

@@ -1,6 +1,6 @@
 //! The endpoint that exports the current status of clients and the open alerts to a sink again.
 
-use super::{audit, run};
+use super::run;
 use crate::{
     call::Call,
     check::{self, Report},
@@ -39,9 +39,9 @@ pub(crate) async fn start(call: &Call<'_>, request: &mut Request, name: &str) ->
     // Keeps a request for an unknown sink out of the audit log.
     run(call, call.deps.integration.sink_status(name)).await?;
     let detail = if client_ids.is_empty() { "clients=all".to_owned() } else { format!("clients={}", client_ids.len()) };
-    audit(call, AuditAction::ResyncSink, name, &detail).await?;
+    call.record_audit(AuditAction::ResyncSink, name, &detail).await?;
     run(call, call.deps.integration.resync(name, client_ids)).await?;
-    let findings = call.read_state(|state| check::of_resync(state.resources(), state.format_version_in_use(), name))?;
+    let findings = call.read_state(|state| check::of_resync(state.resources(), name))?;
     call.review.set_report(Report { findings, ..Report::default() });
     Ok(condition::no_content())
 }

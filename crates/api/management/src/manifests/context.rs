@@ -4,7 +4,6 @@ use crate::{call::Call, resources::problems::DetailedProblem};
 use actix_http::{Request, StatusCode};
 use rollcall_cluster::{Condition, ManagedChange};
 use rollcall_http_gateway::{error_response::Problem, request::body};
-use rollcall_types::formats;
 use serde::de::DeserializeOwned;
 
 /// Holds the maximum number of users.
@@ -41,12 +40,6 @@ pub(super) async fn offload<T: Send + 'static>(
 pub(super) async fn catch_up(call: &Call<'_>) -> Result<(), Problem> {
     call.in_runtime(call.deps.access.catch_up()).await.map_err(|_| Problem::NO_QUORUM)?;
     if call.read_state(|state| state.is_restoring())? { Err(Problem::RESTORING) } else { Ok(()) }
-}
-
-pub(super) async fn prepare_write(call: &Call<'_>) -> Result<(), Problem> {
-    catch_up(call).await?;
-    let format = call.read_state(|state| state.format_version_in_use())?;
-    if format < formats::MANIFESTS { Err(Problem::OLDER_MEMBERS) } else { Ok(()) }
 }
 
 /// A refusal may be due to an earlier attempt of the same request. A retry finds out, and names any real conflict.

@@ -1,7 +1,7 @@
 //! Computes a plan from the current state, and audits and limits its comparisons of secrets.
 
 use super::{
-    context::{BUSY, offload, prepare_write, read_body},
+    context::{BUSY, catch_up, offload, read_body},
     records,
 };
 use crate::{alert_webhooks, call::Call, resources::problems::DetailedProblem, sso_names};
@@ -31,7 +31,7 @@ pub(super) fn snapshot(call: &Call<'_>) -> Result<Snapshot, Problem> {
 
 pub(super) async fn plan(call: &Call<'_>, request: &mut Request) -> Result<(Plan, GivenManifest), DetailedProblem> {
     let given: GivenManifest = read_body(call, request).await?;
-    prepare_write(call).await?;
+    catch_up(call).await?;
     let (mut plan, given) = compute(call, given).await?;
     if !plan.compared_secrets.is_empty() {
         let keys: Vec<String> = plan.compared_secrets.iter().map(|(key, _)| key.to_string()).collect();

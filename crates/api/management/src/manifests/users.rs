@@ -1,6 +1,6 @@
 //! Compares the passwords of a manifest's users, and changes users in conditional batches.
 
-use super::context::{BUSY, commit, concurrent_change, prepare_write, read_body};
+use super::context::{BUSY, catch_up, commit, concurrent_change, read_body};
 use crate::{
     access::user_changes::{check_password_length, hash_password, validate},
     call::Call,
@@ -49,7 +49,7 @@ pub(crate) async fn check_passwords(
     let names: Vec<&str> = users.iter().map(|user| user.username.as_str()).collect();
     check_names(&names)?;
     users.iter().try_for_each(|user| check_password_length(&user.password))?;
-    prepare_write(call).await?;
+    catch_up(call).await?;
     audit_comparison(call, &names).await?;
     let (started, mut result) = (Instant::now(), api::PasswordChecks::default());
     for chunk in users.chunks(CHECKS_IN_FLIGHT_MAX) {
@@ -99,7 +99,7 @@ async fn audit_comparison(call: &Call<'_>, names: &[&str]) -> Result<(), Problem
 pub(crate) async fn apply(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, DetailedProblem> {
     let api::GivenUserChanges { users } = read_body(call, request).await?;
     check_changes(&users)?;
-    prepare_write(call).await?;
+    catch_up(call).await?;
     call.read_state(|state| {
         users.iter().filter(|user| !user.delete).try_for_each(|user| reject_reserved(state, &user.username))
     })??;

@@ -5,7 +5,6 @@ pub(crate) mod interests;
 pub(crate) mod message;
 pub(crate) mod messages;
 pub(crate) mod retained;
-mod retained_by_partition;
 pub(crate) mod sessions;
 pub(crate) mod subscriptions;
 pub(crate) mod topic_counters;

@@ -1,6 +1,5 @@
 //! Endpoints to list, read and delete retained messages.
 
-use super::retained_by_partition;
 use crate::{call::Call, condition, messaging::message::message_response};
 use actix_http::{Response, StatusCode};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -8,14 +7,14 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rollcall_api_model::{self as api, RetainedMessages};
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::{ListedMessage, RetainedCursor, RetainedListing, RetainedPosition, TopicSelection};
+use rollcall_contracts::{ListedMessage, RetainedCursor, RetainedListing, TopicSelection};
 use rollcall_http_gateway::{
     error_response::Problem,
     request::parameters::{BadParameter, Parameters},
     response::json,
 };
-use rollcall_types::{Message, MessageProperties, QoS, check_topic_filter, check_topic_name, formats, split_shared};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use rollcall_types::{Message, MessageProperties, QoS, check_topic_filter, check_topic_name, split_shared};
+use serde::{Serialize, de::DeserializeOwned};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -41,14 +40,6 @@ const INTERRUPTED_ERROR: &str =
 const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 const FILTER_ERROR: &str = "filter must be a valid topic filter, and not a shared subscription";
 
-/// Where a page starts. A list keeps the order of its first page, also across an upgrade.
-#[derive(PartialEq, Debug, Deserialize)]
-#[serde(untagged)]
-enum PageStart {
-    Sorted(Option<RetainedCursor>),
-    ByPartition(RetainedPosition),
-}
-
 /// Lists the retained messages that match a topic filter, sorted by topic level.
 #[utoipa::path(
     get,
@@ -62,31 +53,17 @@ pub(crate) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let is_counted = parameters.flag("count", "count must be true or false")?;
     let selection = select(parameters.get("filter").unwrap_or("#"), parameters.get("prefix"))?;
-    let start = match parse_cursor::<PageStart>(parameters.get("cursor"))? {
-        Some(start) => start,
-        None if call.read_state(|state| state.format_version_in_use() >= formats::SEARCH).unwrap_or(false) => {
-            PageStart::Sorted(None)
-        }
-        None => PageStart::ByPartition(RetainedPosition::default()),
-    };
+    let from = parse_cursor::<RetainedCursor>(parameters.get("cursor"))?;
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
-    let (messages, cursor) = match start {
-        PageStart::Sorted(from) => {
-            let page = read_page(call, selection, from, limit).await?;
-            (page.messages, page.next.as_ref().map(encode_cursor))
-        }
-        PageStart::ByPartition(from) => {
-            let (messages, next) = retained_by_partition::read_page(call, selection, from, limit).await?;
-            (messages, next.as_ref().map(encode_cursor))
-        }
-    };
+    let page = read_page(call, selection, from, limit).await?;
+    let cursor = page.next.as_ref().map(encode_cursor);
     let total = if is_counted {
         let counting = async { timeout(COUNT_TIMEOUT, call.deps.retained.count_selected(selection)).await };
         call.in_runtime(counting).await.ok().transpose()?
     } else {
         None
     };
-    let retained = messages.into_iter().map(retained_response).collect();
+    let retained = page.messages.into_iter().map(retained_response).collect();
     Ok(json(StatusCode::OK, &RetainedMessages { retained, cursor, total }))
 }
 
@@ -205,9 +182,9 @@ mod tests {
     #[test]
     fn a_cursor_round_trips_and_other_input_is_rejected() {
         let cursor = RetainedCursor::after("a/ö\u{1}");
-        assert_eq!(decode_cursor::<PageStart>(&encode_cursor(&cursor)), Some(PageStart::Sorted(Some(cursor))));
+        assert_eq!(decode_cursor::<RetainedCursor>(&encode_cursor(&cursor)), Some(cursor));
         for text in ["", "x", "!", "e30"] {
-            assert_eq!(decode_cursor::<PageStart>(text), None, "{text}");
+            assert_eq!(decode_cursor::<RetainedCursor>(text), None, "{text}");
         }
     }
 }

@@ -179,11 +179,9 @@ impl<'a> ResourceOperations<'a> {
         let stored_body = stored.as_ref().map(|stored| &stored.content.body);
         let cluster_id = self.read(|state| state.settings().map(|settings| settings.cluster_id.clone()))?;
         let public = stored_body.map(|body| self.kind.public_fields(body, self.caller.role)).unwrap_or_default();
-        let format = self.read(ClusterState::format_version_in_use)?;
         let write = ResourceWrite {
             name,
             cluster_id: cluster_id.as_deref().unwrap_or_default(),
-            format,
             now_ms: self.access.wall_time().unix_ms(),
             stored: &public,
         };

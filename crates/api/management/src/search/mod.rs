@@ -7,22 +7,15 @@ pub(crate) mod sessions;
 pub(crate) mod subscriptions;
 
 use crate::call::Call;
-use actix_http::StatusCode;
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::StatusError;
 use rollcall_http_gateway::error_response::Problem;
-use rollcall_types::formats;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Includes the wait for earlier searches.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-const OLDER_MEMBERS: Problem = Problem::new(
-    StatusCode::CONFLICT,
-    "older_members",
-    "searches are unavailable while a node runs an older release or cluster.keep_way_back is set; finish the upgrade",
-);
 const TIMED_OUT: Problem = Problem::unavailable("busy", "the search did not finish within 30 s; retry later");
 
 /// Runs a search on the node's runtime, so that it never blocks a thread that serves HTTP requests.
@@ -36,9 +29,6 @@ async fn run<T: Send + 'static>(
     }
     // This reads nothing, but fails like any status query while the cluster awaits a restore.
     call.in_runtime(call.deps.queries.statuses(Vec::new())).await?;
-    if call.read_state(|state| state.format_version_in_use() < formats::SEARCH)? {
-        return Err(OLDER_MEMBERS);
-    }
     let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
     let slots = call.worker.search_slots.clone();
     let queued = async move {

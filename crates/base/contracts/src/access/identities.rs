@@ -44,7 +44,7 @@ pub trait DeviceIdentities: Send + Sync + 'static {
         query: IdentityPageQuery,
     ) -> Result<IdentityPage, IdentitiesUnavailable>;
 
-    /// Returns the outcomes that the changes would have now. The cluster must have adopted format 9.
+    /// Returns the outcomes that the changes would have now.
     async fn preview(
         &self,
         changes: Vec<(ClientId, IdentityChange)>,

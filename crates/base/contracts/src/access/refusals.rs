@@ -71,13 +71,6 @@ pub struct RefusalRecord {
     pub detail: RefusalDetail,
 }
 
-impl From<Refusal> for RefusalRecord {
-    /// Converts the record of a node that only records rejected connections.
-    fn from(refusal: Refusal) -> Self {
-        RefusalRecord { detail: RefusalDetail { code: refusal.cause.clone(), ..RefusalDetail::default() }, refusal }
-    }
-}
-
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RefusalQuery {
     /// Matches records whose client id, username, address or topic contains it.

@@ -27,14 +27,14 @@ pub trait Diagnostics: Send + Sync + 'static {
     /// Returns up to `limit` of the oldest messages that the client's persistent session holds.
     async fn queued_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError>;
 
-    /// Searches the persistent sessions. The cluster must have adopted format 8.
+    /// Searches the persistent sessions.
     async fn search_sessions(
         &self,
         search: SessionSearch,
         window: Window,
     ) -> Result<SearchPage<PersistentSession>, ControlError>;
 
-    /// Searches the subscriptions of all sessions. The cluster must have adopted format 8.
+    /// Searches the subscriptions of all sessions.
     async fn search_subscriptions(
         &self,
         search: SubscriptionSearch,

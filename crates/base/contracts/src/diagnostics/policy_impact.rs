@@ -15,7 +15,7 @@ pub struct PolicyImpact {
     /// A lower bound, based on [`rollcall_cluster::PublishProbe`].
     pub clients_losing_publish: u64,
     pub subscriptions_suspended: u64,
-    /// Denied subscriptions in inboxes that cannot store a suspension yet.
+    /// Always 0, but part of the reply between nodes.
     pub subscriptions_removed: u64,
     pub subscriptions_resumed: u64,
     /// A few of the affected clients.

@@ -10,6 +10,5 @@ pub(crate) mod kind;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
 mod page_test;
-pub(crate) mod progress;
 pub mod schema;
 pub(crate) mod session;

@@ -21,19 +21,11 @@ pub struct UningestedWill {
 /// Gives any node access to all inbox groups of the cluster.
 #[async_trait]
 pub trait InboxLog: Send + Sync + 'static {
-    /// Returns all inbox groups, including those that are not bootstrapped yet.
+    /// Returns all inbox groups.
     fn groups(&self) -> Vec<InboxGroup>;
 
-    /// Returns true if this node knows that the inbox groups have been bootstrapped.
-    fn is_bootstrapped(&self) -> bool;
-
-    /// Returns true if the cluster has adopted the format of a capability in [`rollcall_types::formats`].
-    fn supports(&self, capability: u8) -> bool;
-
-    /// Returns the time with which to stamp a new record for a spool, or `None` before data format version 9.
-    fn record_time(&self) -> Option<ClusterTime> {
-        None
-    }
+    /// Returns the time with which to stamp a new record for a spool.
+    fn record_time(&self) -> ClusterTime;
 
     /// Returns the group that stores the client's inbox.
     fn group_of(&self, client_id: &ClientId) -> InboxGroup;

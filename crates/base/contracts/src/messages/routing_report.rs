@@ -15,7 +15,7 @@ pub struct RoutingReport {
     /// Whether the responding node folds new subscriptions.
     pub pattern_routes: bool,
     pub counts: RoutingCounts,
-    /// The nodes whose counts are missing. Earlier releases do not report any.
+    /// The nodes whose counts are missing.
     pub unresponsive_nodes: Vec<NodeId>,
 }
 

@@ -25,7 +25,7 @@ pub trait PresenceQueries: Send + Sync + 'static {
     /// listing appears on exactly one page.
     async fn clients(&self, question: ClientListQuery) -> Result<ClientsPage, StatusError>;
 
-    /// Reads each record once, at some time during the call. The cluster must have adopted format 8.
+    /// Reads each record once, at some time during the call.
     async fn search_clients(
         &self,
         search: ClientSearch,

@@ -99,23 +99,12 @@ pub trait PresenceStore: Send + Sync + 'static {
         Err(StatusError::NotReady)
     }
 
-    /// Returns the client's partition and the epoch of its claim before this one, or `None` if this claim is no longer
-    /// the last. Linearizable. Needs storage format 9.
-    async fn previous_epoch(
-        &self,
-        _client_id: ClientId,
-        _claim: Epoch,
-    ) -> Result<Option<(PartitionId, Option<Epoch>)>, StatusError> {
-        Err(StatusError::NotReady)
-    }
-
     /// Returns the will of the client's connection, or the one that is scheduled after its disconnect. Linearizable.
     async fn pending_will(&self, _client_id: ClientId) -> Result<Option<Will>, StatusError> {
         Err(StatusError::NotReady)
     }
 
-    /// Queues new authorization data for the pending will of this epoch, like [`Self::record_session_expiry`]. Fails
-    /// before storage format 8.
+    /// Queues new authorization data for the pending will of this epoch, like [`Self::record_session_expiry`].
     fn record_will_owner(
         &self,
         _client_id: &ClientId,
@@ -123,12 +112,6 @@ pub trait PresenceStore: Send + Sync + 'static {
         _owner: Vec<u8>,
     ) -> Result<RecordFuture, ClaimError> {
         Err(ClaimError::NotServing)
-    }
-
-    /// Returns true if a will may be stored together with the identity of the client that set it. This is safe only if
-    /// every node removes that identity before it publishes the will.
-    fn stores_will_owners(&self) -> bool {
-        false
     }
 
     /// Returns the locally known details of one of this node's claims; `None` if the cluster is not formed yet.
@@ -158,9 +141,6 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// Makes this node read the feed past a committed position now. A filtered feed otherwise reports its progress
     /// only once a second. Never blocks.
     fn request_feed(&self, _partition: PartitionId, _through: FeedPosition) {}
-
-    /// Makes this node read all feeds unfiltered for a short time, starting now. Never blocks.
-    fn request_unfiltered_feeds(&self) {}
 
     /// Returns the client's linearizable status within `status_deadline_ms`, or an error.
     async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError>;
@@ -210,7 +190,7 @@ pub struct ClaimGranted {
     /// The online claim that this claim replaced.
     pub displaced: Option<ReplacedClaim>,
     /// The epoch at which the session started; 0 for a session that predates the inbox groups or was restored from a
-    /// backup. `None` until the inbox groups are bootstrapped.
+    /// backup. `None` if the store tracks no sessions.
     pub session: Option<Epoch>,
     /// `None` if the node used neither filtered feeds nor pattern routes when it proposed the claim, unless other
     /// nodes must be notified of it.

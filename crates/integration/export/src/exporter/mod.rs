@@ -28,7 +28,7 @@ use rollcall_resources::{
         VIA_PROPERTY, WhenFull, stamp_record,
     },
 };
-use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, QoS, Record, formats};
+use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, QoS, Record};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -160,12 +160,7 @@ impl Exporter {
             dropped: Vec::new(),
         };
         let copies = hop.map_or(1, |hop| hop.copies);
-        let context = Context {
-            record,
-            node: &self.config.node_name,
-            copies,
-            supports_rule_sql: log.supports(formats::RULE_SQL),
-        };
+        let context = Context { record, node: &self.config.node_name, copies };
         // Fails if a full spool rejects the message. Without an output, the record is that of a failure.
         let add_sinks = |export: &mut Export, rule: &CompiledRule, output: Option<&Record>| {
             // Format 7 has promised that the failure of such a rule rejects no message.
@@ -198,17 +193,12 @@ impl Exporter {
         let (mut unchanged, mut exports) = (empty.clone(), Vec::new());
         let mut passing = SmallVec::<[_; 2]>::new();
         for rule in matching_rules(&rules, &record.message.topic) {
-            // Such a rule proves the format, which a starting node may not know yet.
-            let context =
-                Context { supports_rule_sql: context.supports_rule_sql || !rule.statement.is_basic(), ..context };
             let evaluation = Evaluation::new(context, rule, &fields, None);
             if matches!(evaluation.output, Ok(RuleOutput::NotSelected)) {
                 continue;
             }
             let result = RuleResult::of(&evaluation.output);
-            if let Some((error, reason)) =
-                evaluation.error().zip(evaluation.failure_reason()).filter(|_| context.supports_rule_sql)
-            {
+            if let Some((error, reason)) = evaluation.error().zip(evaluation.failure_reason()) {
                 let letter = dead_letters.push_mut(empty.clone());
                 if let Err(full) = add_sinks(letter, rule, None) {
                     // The alarm of the rule shows the operator why publishers are rejected.
@@ -263,8 +253,7 @@ impl Exporter {
         exports.reserve_exact(1);
         exports.push(unchanged);
         let received = hop.map_or_else(|| BridgedPayload::of_received(&record.message), |hop| hop.bridged);
-        // The sink of an older release would publish the mark.
-        if let Some(payload) = received.filter(|_| context.supports_rule_sql) {
+        if let Some(payload) = received {
             bridged::mark(&mut exports, payload, &sinks);
         }
         chains::count_copies(&mut exports, record, copies, &sinks);
@@ -275,10 +264,9 @@ impl Exporter {
             exports.iter().map(|export| export.bytes() - export.record.0.len() + STAMP_BYTES_MAX).sum();
         oversized::replace(&mut exports, record, oversized::RECORD_BYTES_MAX.saturating_sub(overhead));
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
-        if let Some(now) = log.record_time() {
-            let stored = exports.iter_mut().filter(|export| !export.spools.is_empty());
-            stored.for_each(|export| stamp_record(Arc::make_mut(&mut export.record), now));
-        }
+        let now = log.record_time();
+        let stored = exports.iter_mut().filter(|export| !export.spools.is_empty());
+        stored.for_each(|export| stamp_record(Arc::make_mut(&mut export.record), now));
         Ok(PlannedExports { group, exports })
     }
 
@@ -445,7 +433,7 @@ impl Exporter {
     /// Asks every inbox group for the sizes of its spools. Call it periodically while there are sinks.
     pub async fn refresh_usage(&self, serving_nodes: usize) {
         self.usage.lock().nodes = serving_nodes as u64;
-        let Some(log) = self.log.as_ref().filter(|log| log.supports(formats::RESOURCES)) else { return };
+        let Some(log) = self.log.as_ref() else { return };
         let refresh = async |group| {
             let response = match log.query_local(group, &Query::Spools) {
                 Some(response) => Some(response),

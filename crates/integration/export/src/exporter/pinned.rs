@@ -5,7 +5,7 @@ use crate::planned::PlannedExports;
 use futures_util::future::join_all;
 use rollcall_contracts::PendingOutcome;
 use rollcall_inbox::{Export, Operation, Outcome, RecordSequence, Republish, RepublishAction, SpoolId};
-use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, formats};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation};
 use std::{collections::BTreeSet, iter::once, sync::Arc};
 
 impl Exporter {
@@ -21,7 +21,7 @@ impl Exporter {
     pub fn receipt_groups(&self, own: InboxGroup) -> Vec<InboxGroup> {
         let sinks = self.sinks.load();
         let groups = sinks.keys().filter_map(|name| self.pinned_group(&SpoolId::Sink(name.clone())));
-        let uses_own = !sinks.is_empty() && self.log.as_ref().is_some_and(|log| log.supports(formats::SINK_PLACEMENT));
+        let uses_own = !sinks.is_empty();
         let distinct: BTreeSet<_> = groups.filter(|group| *group != own).chain(uses_own.then_some(own)).collect();
         Vec::from_iter(distinct)
     }

@@ -95,7 +95,7 @@ impl Retry<'_> {
 
     fn evaluate(&self, provenance: &Provenance<'_>, record: &Record) -> Result<Vec<Export>, &'static str> {
         let rule = self.rule_of(provenance, record)?;
-        let context = Context { record, node: provenance.node, copies: provenance.copies, supports_rule_sql: true };
+        let context = Context { record, node: provenance.node, copies: provenance.copies };
         let only = provenance.elements.as_ref().filter(|elements| elements.indexes.len() < elements.array_length);
         let evaluation = Evaluation::new(context, rule, &RecordFields::new(record).on_node(context.node), only);
         let mut exports = match evaluation.output {

@@ -30,7 +30,7 @@ fn message() -> Record {
 }
 
 fn context(record: &Record) -> Context<'_> {
-    Context { record, node: "first", copies: 1, supports_rule_sql: true }
+    Context { record, node: "first", copies: 1 }
 }
 
 /// Returns the outputs, followed by the failure.

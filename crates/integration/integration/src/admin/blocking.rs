@@ -9,7 +9,7 @@ use rollcall_contracts::{InboxLog as _, wall_clock};
 use rollcall_inbox::{Advance, Deferred, Health, InboxMaintenance, Outcome, SinkSpools, Spool, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
 use rollcall_resources::integration::{BlockingRecord, DeadLetter, IntegrationError, SinkTarget, decode_record};
-use rollcall_types::{EncodedRecord, formats};
+use rollcall_types::EncodedRecord;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -80,7 +80,7 @@ async fn read_oldest(node: &Integration, group: &GroupSpools, sink: &str) -> Res
 /// Returns true if the group's records only wait for the backlog from before a move. Skipping one would not help.
 async fn waits_for_other_groups(node: &Integration, group: &GroupSpools, sink: &str) -> bool {
     let SinkSpools { main, retries, .. } = SinkSpools::of(&group.spools, sink);
-    if retries.pending_records() > 0 || !node.replication.groups().can_write_format(formats::SINK_PLACEMENT) {
+    if retries.pending_records() > 0 {
         return false;
     }
     let barrier = placement::in_group(node, group.group, sink).await.and_then(|placement| placement.barrier());

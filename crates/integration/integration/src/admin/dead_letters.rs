@@ -8,7 +8,6 @@ use rollcall_raft::{SpoolPage, read_spool};
 use rollcall_resources::integration::{
     ClearedDeadLetters, DeadLetter, DeadLetterAction, IntegrationError, Page, SourceDeadLetter,
 };
-use rollcall_types::formats;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -140,10 +139,7 @@ async fn clear_spools(
         cleared.count += from.sequence - spool.head.sequence;
         cleared.remaining += end.saturating_sub(from.sequence);
     }
-    if cleared.remaining > 0
-        && retried_sink.is_some()
-        && node.replication.groups().can_write_format(formats::DEAD_LETTER_RETRIES)
-    {
+    if cleared.remaining > 0 && retried_sink.is_some() {
         cleared.next = Some(ends.iter().map(u64::to_string).collect::<Vec<_>>().join("."));
     }
     if cleared.count > 0 {

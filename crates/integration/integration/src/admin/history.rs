@@ -10,7 +10,7 @@ use rollcall_contracts::{InboxLog as _, PresenceQueries as _, wall_clock, wall_c
 use rollcall_inbox::{CoverageChange, CoverageGap, InboxQueryResponse, Query, SpoolId};
 use rollcall_raft::SpoolRead;
 use rollcall_resources::integration::{ConnectionHistory, HistoryQuery, IntegrationError, Page, decode_record};
-use rollcall_types::{ClientId, InboxGroup, Record, formats};
+use rollcall_types::{ClientId, InboxGroup, Record};
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 /// The maximum number of one client's events from which its time online is computed.
@@ -96,9 +96,6 @@ pub(super) async fn connections(
 
 /// Includes a gap that has ended but that no heartbeat has reported yet.
 async fn gaps(node: &Integration, group: InboxGroup) -> Result<Vec<CoverageGap>, IntegrationError> {
-    if !node.replication.groups().can_write_format(formats::HISTORY_COVERAGE) {
-        return Ok(Vec::new());
-    }
     match node.replication.inboxes().query(group, Query::Coverage).await {
         Ok((_, InboxQueryResponse::Coverage(mut coverage))) => {
             coverage.apply(CoverageChange::Heartbeat { at_ms: wall_clock().unix_ms(), is_recording: true });

@@ -6,7 +6,6 @@ use futures_util::future::try_join_all;
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{InboxQueryResponse, Query, ResyncKind, SpoolChange};
 use rollcall_resources::integration::{CompiledRule, CompiledSink, IntegrationError};
-use rollcall_types::formats;
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -31,7 +30,7 @@ pub(crate) async fn run(leader: &GroupLeader, name: &Arc<str>, sink: &CompiledSi
     let stored = || leader.inspect(|spools| spools.initial_load(name));
     while sink.load_destination.is_some() || stored().is_some() {
         let wanted = fingerprint(name, sink, &leader.node.rules.load_full());
-        if wanted != stored() && leader.node.replication.groups().can_write_format(formats::SINK_RESYNC) {
+        if wanted != stored() {
             let scans = if wanted.is_some() { scans_of_group(leader, name) } else { Vec::new() };
             leader.try_change(SpoolChange::InitialLoad(name.clone(), wanted).with_resyncs(scans)).await;
         }
@@ -50,7 +49,7 @@ pub(crate) async fn is_loading(node: &Integration, name: &str, sink: &CompiledSi
     let groups = node.replication.groups();
     let mut queries = Vec::new();
     for kind in ResyncKind::ALL {
-        if groups.can_write_format(kind.format_version()) && eligible_sinks(node, kind).contains(name) {
+        if eligible_sinks(node, kind).contains(name) {
             let wanted = fingerprint(name, sink, &node.rules.load_full()).filter(|_| kind == ResyncKind::Statuses);
             let query = |group| node.replication.inboxes().query(group, Query::IsLoading(kind.key(name), wanted));
             queries.extend(groups.inbox_groups().map(query));

@@ -19,7 +19,7 @@ use rollcall_connectors::RESYNC_PROPERTY;
 use rollcall_contracts::{EventKind, InboxLog as _};
 use rollcall_inbox::{InboxMaintenance, Outcome, ResyncAction, ResyncKind, ResyncUpdate, SpoolChange};
 use rollcall_resources::integration::{DeadLetter, IntegrationError, decode_record, sinks_of_event, status_sinks_of};
-use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId, formats};
+use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -29,11 +29,8 @@ pub(crate) fn status_topics() -> [&'static str; 2] {
     [EventKind::Connected.topic(), EventKind::Disconnected.topic()]
 }
 
-/// Returns the sinks that get both connects and disconnects. Returns none while the cluster cannot store resyncs.
+/// Returns the sinks that get both connects and disconnects.
 pub(crate) fn status_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
-    if !node.replication.groups().can_write_format(formats::SINK_RESYNC) {
-        return BTreeSet::new();
-    }
     status_sinks_of(&node.rules.load())
 }
 
@@ -81,17 +78,9 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
     if !node.sinks.load().contains_key(sink) {
         return Err(IntegrationError::NotFound);
     }
-    if !node.replication.groups().can_write_format(formats::SINK_RESYNC) {
-        return Err(IntegrationError::FormatNotAdopted);
-    }
-    let mut kinds =
-        Vec::from_iter(ResyncKind::ALL.into_iter().filter(|kind| eligible_sinks(node, *kind).contains(sink)));
+    let kinds = Vec::from_iter(ResyncKind::ALL.into_iter().filter(|kind| eligible_sinks(node, *kind).contains(sink)));
     if kinds.is_empty() {
         return Err(IntegrationError::NoStatusRule);
-    }
-    kinds.retain(|kind| node.replication.groups().can_write_format(kind.format_version()));
-    if kinds.is_empty() {
-        return Err(IntegrationError::FormatNotAdopted);
     }
     let mut updates = Vec::new();
     for key in kinds.into_iter().map(|kind| kind.key(sink)) {

@@ -5,7 +5,7 @@ use crate::{feed_records, group_spools::GroupSpools, leader::GroupLeader};
 use rollcall_contracts::wall_clock;
 use rollcall_inbox::{Export, Resync, ResyncAction, ResyncKind, ResyncUpdate, Spool, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
-use rollcall_types::{FeedPosition, PartitionId, formats};
+use rollcall_types::{FeedPosition, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
@@ -56,7 +56,7 @@ impl Resyncer {
         let (node, partition) = (self.leader.node.clone(), self.partition);
         if self.page.is_none() {
             let mut waiting = self.waiting_keys();
-            if waiting.is_empty() || !node.replication.groups().can_write_format(formats::SINK_RESYNC) {
+            if waiting.is_empty() {
                 return None;
             }
             let is_unknown = |key: &str| !node.sinks.load().contains_key(&ResyncKind::parse_key(key).1);

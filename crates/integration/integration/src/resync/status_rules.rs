@@ -5,7 +5,6 @@ use crate::{Integration, leader::GroupLeader};
 use rollcall_contracts::EventKind;
 use rollcall_inbox::SpoolChange;
 use rollcall_resources::integration::sinks_of_event;
-use rollcall_types::formats;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// The sinks that get connects and disconnects, at one moment.
@@ -22,13 +21,14 @@ impl StatusRules {
         StatusRules { both: &connects & &disconnects, either: &connects | &disconnects }
     }
 
-    /// Returns `None` if the group's history already reflects these rules, or cannot be stored yet.
+    /// Returns `None` if the group's history already reflects these rules.
     pub(super) fn change(&self, leader: &GroupLeader) -> Option<SpoolChange> {
-        let groups = leader.node.replication.groups();
         let from = leader.inspect(|spools| spools.rule_history().clone());
         let mut to = from.clone();
         let changed = to.observe(&self.both, &self.either);
-        (to != from && groups.can_write_format(formats::SINK_RESYNC)).then_some(())?;
+        if to == from {
+            return None;
+        }
         let updates = changed.iter().flat_map(|sink| scans_of_group(leader, sink)).collect();
         Some(SpoolChange::RuleHistory { from, to }.with_resyncs(updates))
     }

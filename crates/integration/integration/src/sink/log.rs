@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use rollcall_inbox::{Advance, Health, Placement, SinkSpools, Spool, SpoolChange, SpoolId, SpoolPosition};
 use rollcall_raft::AppliedPosition;
 use rollcall_resources::integration::CompiledSink;
-use rollcall_types::{EncodedRecord, InboxGroup, formats};
+use rollcall_types::{EncodedRecord, InboxGroup};
 use std::{
     collections::BTreeSet,
     io,
@@ -79,7 +79,7 @@ pub trait SinkLog: Send {
     /// and may first wait for a resync.
     async fn change(&mut self, change: SpoolChange);
 
-    /// Returns true if all nodes can store a retry spool.
+    /// Returns true if the log has a retry spool.
     fn can_defer(&self) -> bool;
 
     /// Stores the health if it has changed.
@@ -114,16 +114,11 @@ impl ReplicatedLog {
         }
     }
 
-    /// Older nodes need a second entry to count expired records, so a failover before it loses the count.
-    async fn advance(&mut self, advance: Advance, expired: u64) {
+    async fn advance(&mut self, advance: Advance) {
         let advance = self.hold.wait(&self.leader, advance).await;
-        let (to, began) = (advance.to, Instant::now());
+        let began = Instant::now();
         self.leader.change(SpoolChange::Advance(advance)).await;
         self.confirmed_at = began;
-        if expired > 0 && self.leader.spool(&self.id).head == to {
-            let (spool, health) = (SpoolId::DeadLetters(self.name.clone()), Health::default());
-            self.leader.try_change(SpoolChange::Report { spool, health, published: 0, dropped: expired }).await;
-        }
     }
 }
 
@@ -199,10 +194,7 @@ impl SinkLog for ReplicatedLog {
 
     async fn change(&mut self, change: SpoolChange) {
         let change = match change {
-            SpoolChange::Advance(advance) => return self.advance(advance, 0).await,
-            SpoolChange::AdvanceExpired(advance, expired) if !self.can_defer() => {
-                return self.advance(advance, expired).await;
-            }
+            SpoolChange::Advance(advance) => return self.advance(advance).await,
             SpoolChange::AdvanceExpired(advance, expired) => {
                 SpoolChange::AdvanceExpired(self.hold.wait(&self.leader, advance).await, expired)
             }
@@ -215,7 +207,7 @@ impl SinkLog for ReplicatedLog {
     }
 
     fn can_defer(&self) -> bool {
-        self.leader.node.replication.groups().can_write_format(formats::RETRY_SPOOLS)
+        true
     }
 
     async fn report(&mut self, health: Health) {

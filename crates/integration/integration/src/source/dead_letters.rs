@@ -3,12 +3,12 @@
 use crate::leader::{GroupLeader, RETRY_DELAY};
 use crate::{Clock, shared::CHECK_INTERVAL};
 use async_trait::async_trait;
-use rollcall_contracts::{InboxLog as _, Loss, LossReason, LossSubject};
+use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Advance, SpoolChange, SpoolId};
 use rollcall_resources::integration::{
     CompiledSource, ConnectorError, Source, SourceDeadLetter, SourceRecord, stamp_record,
 };
-use rollcall_types::{EncodedRecord, formats};
+use rollcall_types::EncodedRecord;
 use std::sync::Arc;
 use tokio::time::sleep;
 
@@ -17,18 +17,12 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// Returns once each letter is stored, or counted for lack of space. Retried letters already had their space.
 pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, mut letters: Vec<EncodedRecord>, is_retry: bool) {
-    if let Some(now) = leader.node.replication.inboxes().record_time() {
-        letters.iter_mut().for_each(|letter| stamp_record(letter, now));
-    }
+    let now = leader.node.replication.inboxes().record_time();
+    letters.iter_mut().for_each(|letter| stamp_record(letter, now));
     append(leader, source, letters, is_retry).await;
 }
 
 async fn append(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>, is_retry: bool) {
-    if !is_retry && !leader.node.replication.groups().can_write_format(formats::SOURCE_STATE) {
-        let loss = Loss::new(LossReason::SourceDropped, LossSubject::Source(source.clone()));
-        leader.node.broker.losses.record(loss, letters.len() as u64);
-        return;
-    }
     let (id, queue) = (SpoolId::SourceDeadLetters(source.clone()), SpoolId::Source(source.clone()));
     let mut letters = letters.into_iter();
     while !letters.as_slice().is_empty() {

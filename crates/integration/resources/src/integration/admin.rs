@@ -23,8 +23,6 @@ pub enum IntegrationError {
     TooManyTests,
     #[error("no rules send connects, disconnects or alerts to this sink")]
     NoStatusRule,
-    #[error("the cluster does not use the required stored format yet")]
-    FormatNotAdopted,
     #[error("an earlier change of the sink is still in progress")]
     ChangePending,
     #[error("the target cannot confirm that it lacks the record")]

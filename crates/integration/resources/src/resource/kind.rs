@@ -82,8 +82,6 @@ pub trait ResourceKind: 'static {
 pub struct ResourceWrite<'a> {
     pub name: &'a str,
     pub cluster_id: &'a str,
-    /// The format version that the cluster has adopted.
-    pub format: u8,
     /// Unix time, by the cluster's clock.
     pub now_ms: u64,
     /// Empty for a new resource.

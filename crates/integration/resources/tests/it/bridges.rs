@@ -33,8 +33,7 @@ fn a_source_replaces_the_first_matching_prefix_and_checks_the_result() {
 #[test]
 fn a_field_that_implies_a_single_connection_overrides_the_stored_setting() {
     let stored = json!({"single_connection": false});
-    let write =
-        ResourceWrite { name: "up", cluster_id: "c", format: 8, now_ms: 0, stored: stored.as_object().unwrap() };
+    let write = ResourceWrite { name: "up", cluster_id: "c", now_ms: 0, stored: stored.as_object().unwrap() };
     for (given, expected) in [(json!({"source": "down"}), true), (json!({"resend_retained": false}), false)] {
         let mut body = mqtt(given);
         SinkKind::complete(&mut body, &write);
@@ -43,16 +42,14 @@ fn a_field_that_implies_a_single_connection_overrides_the_stored_setting() {
 }
 
 #[test]
-fn only_a_new_sink_in_an_upgraded_cluster_defaults_to_a_single_connection() {
-    for (format, stored, expected, needed) in [
-        (8, json!({}), Some(true), 8),
-        (7, json!({}), None, 7),
-        (8, json!({"type": "mqtt"}), None, 7),
-        (8, json!({"single_connection": true}), Some(true), 8),
+fn only_a_new_sink_defaults_to_a_single_connection() {
+    for (stored, expected, needed) in [
+        (json!({}), Some(true), 8),
+        (json!({"type": "mqtt"}), None, 7),
+        (json!({"single_connection": true}), Some(true), 8),
     ] {
         let mut body = mqtt(json!({}));
-        let write =
-            ResourceWrite { name: "up", cluster_id: "c", format, now_ms: 0, stored: stored.as_object().unwrap() };
+        let write = ResourceWrite { name: "up", cluster_id: "c", now_ms: 0, stored: stored.as_object().unwrap() };
         SinkKind::complete(&mut body, &write);
         assert_eq!(body.get("single_connection").and_then(Value::as_bool), expected);
         assert_eq!(SinkKind::format_version(&mqtt(Value::Object(body))), needed);
@@ -73,20 +70,19 @@ fn contradictory_sink_settings_are_rejected() {
 
 #[test]
 fn via_users_limits_whose_loop_marker_a_sink_trusts() {
-    for (kind, format, stored, is_trusted) in [
-        ("http", 8, json!({"via_users": []}), false),
-        ("http", 8, json!({}), true),
-        ("http", 8, json!({"type": "http"}), true),
-        ("http", 8, json!({"via_users": ["*"]}), true),
-        ("mqtt", 8, json!({}), true),
-        ("mqtt", 8, json!({"via_users": ["hub"]}), false),
-        ("mqtt", 8, json!({"via_users": ["device"]}), true),
+    for (kind, stored, is_trusted) in [
+        ("http", json!({"via_users": []}), false),
+        ("http", json!({}), true),
+        ("http", json!({"type": "http"}), true),
+        ("http", json!({"via_users": ["*"]}), true),
+        ("mqtt", json!({}), true),
+        ("mqtt", json!({"via_users": ["hub"]}), false),
+        ("mqtt", json!({"via_users": ["device"]}), true),
     ] {
         let mut body = json!({"type": kind, "url": format!("{kind}://hub")});
-        let write =
-            ResourceWrite { name: "up", cluster_id: "c", format, now_ms: 0, stored: stored.as_object().unwrap() };
+        let write = ResourceWrite { name: "up", cluster_id: "c", now_ms: 0, stored: stored.as_object().unwrap() };
         SinkKind::complete(body.as_object_mut().unwrap(), &write);
         let sinks = SinkKind::compile(vec![("up".into(), serde_json::from_value(body).unwrap())]);
-        assert_eq!(sinks["up"].trusts_via_from("device"), is_trusted, "{kind} {format} {stored}");
+        assert_eq!(sinks["up"].trusts_via_from("device"), is_trusted, "{kind} {stored}");
     }
 }

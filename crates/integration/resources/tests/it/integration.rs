@@ -133,8 +133,7 @@ fn a_source_publishes_no_character_that_makes_subscribers_disconnect() {
 fn a_source_keeps_its_default_consumer_group_in_a_restored_cluster() {
     let group = |stored: Value| {
         let mut body = kafka_source().as_object().unwrap().clone();
-        let write =
-            ResourceWrite { name: "in", cluster_id: "bb", format: 8, now_ms: 0, stored: stored.as_object().unwrap() };
+        let write = ResourceWrite { name: "in", cluster_id: "bb", now_ms: 0, stored: stored.as_object().unwrap() };
         SourceKind::complete(&mut body, &write);
         body["group_id"].clone()
     };

@@ -20,16 +20,15 @@ use crate::{
     },
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
-    permissions::Permissions,
     resources::Resources,
     session_events::SessionEvents,
-    sessions::{Sessions, store::DetachedSession},
+    sessions::Sessions,
     subscriptions::Subscriptions,
 };
 use rollcall_cluster::{BlockKind, BlockRule, CompiledBlockRules};
 use rollcall_contracts::{Admission, ConnectPermission, LeaseGate, PresenceStore, RefusedAction};
 use rollcall_session::CloseReason;
-use rollcall_types::{ClientId, ClusterTime, Epoch, Subscription, formats};
+use rollcall_types::{ClientId, ClusterTime, Epoch, Subscription};
 use std::{net::IpAddr, sync::Arc};
 use tokio::sync::Notify;
 
@@ -84,19 +83,6 @@ impl AccessEnforcer {
         self.changed.notify_one();
         for (done, connection) in self.registry.connections().into_iter().enumerate() {
             self.recheck(&connection);
-            if done % RECHECK_BATCH == RECHECK_BATCH - 1 {
-                tokio::task::yield_now().await;
-            }
-        }
-        for (done, DetachedSession(session)) in self.sessions.detached.all().into_iter().enumerate() {
-            if let Some(identity) = session.identity().filter(|_| !session.has_inbox()) {
-                if !self.admission.account_exists(&identity.account) {
-                    self.end_revoked_session(&session, session.epoch());
-                    continue;
-                }
-                let is_allowed = |one: &_| self.admission.allows_offline(&identity, &session.client_id, one);
-                self.subscriptions.update_suspensions(&session, None, is_allowed);
-            }
             if done % RECHECK_BATCH == RECHECK_BATCH - 1 {
                 tokio::task::yield_now().await;
             }
@@ -190,20 +176,7 @@ impl AccessEnforcer {
     fn recheck_subscriptions(&self, connection: &Connection, requester: &Requester<'_>) {
         let session = &connection.session;
         let is_allowed = |one: &Subscription| connection.may_subscribe(&self.admission, &one.filter, one.qos);
-        // An inbox cannot store a suspension before format 8. If it has one, this node only lags behind the adoption.
-        if session.inbox.as_ref().is_some_and(|link| !link.group.log.supports(formats::SUSPENDED_SUBSCRIPTIONS))
-            && self.subscriptions.suspended_filters(session).is_empty()
-        {
-            for one in self.subscriptions.export(session) {
-                if !is_allowed(&one) {
-                    self.sessions.unsubscribe(connection, &one.filter, &[]);
-                    let denial = requester.subscribe_denied(&one).with_consequence("the subscription was removed");
-                    self.refusals.record_for(connection, denial);
-                }
-            }
-            return;
-        }
-        for one in self.subscriptions.update_suspensions(session, Some(connection.number), is_allowed) {
+        for one in self.subscriptions.update_suspensions(session, connection.number, is_allowed) {
             let denial = requester.subscribe_denied(&one).with_consequence("the subscription was suspended");
             self.refusals.record_for(connection, denial);
         }

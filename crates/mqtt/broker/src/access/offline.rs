@@ -9,7 +9,7 @@ use crate::{
 use futures_util::future::join_all;
 use rollcall_contracts::InboxLog;
 use rollcall_inbox::{InboxMaintenance, Operation, Outcome, SessionView, SuspensionChange};
-use rollcall_types::{InboxGroup, Subscription, formats, split_shared};
+use rollcall_types::{InboxGroup, Subscription, split_shared};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ impl AccessEnforcer {
         let mut passes = BTreeMap::<InboxGroup, CompletedPass>::new();
         loop {
             let _woken = tokio::time::timeout(CHECK_INTERVAL, self.changed.notified()).await;
-            let Some(log) = self.inboxes.bootstrapped_log() else { continue };
+            let Some(log) = self.inboxes.log() else { continue };
             for group in log.groups() {
                 let (access_version, mut leads) = (self.admission.access_version(), false);
                 log.inspect_if_leader(group, &mut |_, _| leads = true);
@@ -62,12 +62,12 @@ impl AccessEnforcer {
         group: InboxGroup,
         catch_up: &impl Fn() -> F,
     ) -> bool {
-        let keeps_non_shared = self.filter_at_delivery && log.supports(formats::READ_CHECKS);
+        let keeps_non_shared = self.filter_at_delivery;
         if keeps_non_shared && !self.require_read_checks(log, group).await {
             return false;
         }
         let changes = |(session, suspended): &(SessionView, Vec<String>)| {
-            self.required_changes(log, session, suspended, keeps_non_shared)
+            self.required_changes(session, suspended, keeps_non_shared)
         };
         let (mut after, mut is_done) = (None, true);
         loop {
@@ -118,7 +118,6 @@ impl AccessEnforcer {
     /// copy of the users and policies.
     pub(super) fn required_changes(
         &self,
-        log: &dyn InboxLog,
         session: &SessionView,
         suspended: &[String],
         keeps_non_shared: bool,
@@ -141,14 +140,8 @@ impl AccessEnforcer {
         }
         if change.is_empty() {
             Vec::new()
-        } else if log.supports(formats::SUSPENDED_SUBSCRIPTIONS) || !suspended.is_empty() {
-            vec![InboxMaintenance::ChangeSuspensions(client_id.clone(), *epoch, change)]
         } else {
-            change
-                .suspend
-                .into_iter()
-                .map(|filter| InboxMaintenance::Revoke(client_id.clone(), *epoch, filter))
-                .collect()
+            vec![InboxMaintenance::ChangeSuspensions(client_id.clone(), *epoch, change)]
         }
     }
 }

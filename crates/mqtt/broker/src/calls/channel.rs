@@ -38,7 +38,7 @@ type Items = Vec<(AttemptId, CallItem)>;
 /// The response to a batch: the receiver's incarnation, if it is serving, and its clock.
 pub(super) type BatchReceipt = (Option<Incarnation>, u64);
 
-/// Appends a flag for [`State::supports_id_formats`], which release 0.4 neither sends nor reads.
+/// Appends a flag without which a node of release 0.5.0 sends no call that has a numeric id or none.
 pub(super) fn encode_receipt(receipt: BatchReceipt) -> Result<Bytes, String> {
     encode(&(receipt, true))
 }
@@ -58,8 +58,6 @@ struct State {
     attempts: u64,
     /// When the first batch after the node's last response was sent.
     unanswered_since: Option<Instant>,
-    /// Whether the node can match replies with a numeric id or none, according to its last response.
-    supports_id_formats: bool,
     pending: HashMap<AttemptId, Pending>,
 }
 
@@ -186,9 +184,7 @@ impl Channel {
         let request = encode(&PeerRequest::Calls(batch)).map_err(CallError::Refused)?;
         self.state.lock().unanswered_since.get_or_insert_with(Instant::now);
         let response = self.links.send_request(self.node, request, BATCH_TIMEOUT).await?;
-        let mut state = self.state.lock();
-        state.unanswered_since = None;
-        state.supports_id_formats = matches!(decode::<(BatchReceipt, bool)>(&response), Ok((_, true)));
+        self.state.lock().unanswered_since = None;
         decode(&response).map_err(CallError::Unknown)
     }
 
@@ -250,12 +246,6 @@ impl State {
             }
             self.queue_bytes -= item.bytes();
             match pending {
-                Some(_) if !self.supports_id_formats && item.needs_id_formats() => {
-                    if let Some(unsupported) = self.pending.remove(&id) {
-                        unsupported.fail(CallFailure::Unavailable);
-                    }
-                    continue;
-                }
                 Some(pending) => pending.sent_to = incarnation,
                 None if item.is_start() => continue,
                 None => {}

@@ -54,15 +54,12 @@ enum StoredOrigin {
 }
 
 impl SessionIdentity {
-    pub(crate) fn to_bytes(&self, supports_refresh: bool) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let account = &self.account;
         let rules = account.own_rules.as_deref();
         let stored = StoredIdentity {
             role: account.role,
-            origin: match account.origin {
-                AccountOrigin::Database | AccountOrigin::Service if !supports_refresh => AccountOrigin::External,
-                origin => origin,
-            },
+            origin: account.origin,
             superuser: account.superuser,
             source: self.source,
             own_rules: rules.filter(|rules| !rules.falls_through()).map(|rules| rules.subscription_policies().to_vec()),
@@ -121,7 +118,7 @@ mod tests {
 
     fn is_stored_as(account: Account, bytes: &[u8]) {
         let identity = SessionIdentity { account: Arc::new(account), source: IpAddr::from([192, 0, 2, 7]) };
-        assert_eq!(identity.to_bytes(true), bytes);
+        assert_eq!(identity.to_bytes(), bytes);
         let read = SessionIdentity::from_bytes("ada", bytes).unwrap();
         assert_eq!((read.account, read.source), (identity.account, identity.source));
     }
@@ -177,12 +174,10 @@ mod tests {
     }
 
     #[test]
-    fn the_backend_of_a_login_is_stored_only_from_format_8() {
+    fn the_backend_of_a_login_is_stored() {
         for (origin, byte) in [(AccountOrigin::Database, 4), (AccountOrigin::Service, 5)] {
             let account = Account { origin, ..Account::new("ada", Role::Client) };
-            is_stored_as(account.clone(), &[1, 0, byte, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
-            let identity = SessionIdentity { account: Arc::new(account), source: IpAddr::from([192, 0, 2, 7]) };
-            assert_eq!(identity.to_bytes(false), [1, 0, 2, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
+            is_stored_as(account, &[1, 0, byte, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
         }
     }
 

@@ -2,12 +2,12 @@
 //! one connection and buffers only the messages that are about to be sent.
 
 use crate::client_session::{
-    ClientSession, Inner, SessionClaim, end_congestion,
+    ClientSession, Inner, end_congestion,
     inbox_link::{InboxLink, InboxWork},
 };
 use rollcall_inbox::{InboxReadRequest, Operation, Reader};
 use rollcall_session::{Delivery, InboxProgressReport, InboxStart, QueueLimits, ReportDue, Session};
-use rollcall_types::{BootTime, ClientId, split_shared};
+use rollcall_types::{BootTime, ClientId, Epoch, split_shared};
 use std::{
     collections::HashMap,
     sync::{Arc, atomic::Ordering},
@@ -120,13 +120,13 @@ impl ClientSession {
         (number, client_id, username): (u64, ClientId, Arc<str>),
         link: InboxLink,
         start: InboxStart,
-        served: SessionClaim,
+        epoch: Epoch,
         expiry_s: u32,
     ) -> Self {
         let mut session = ClientSession::new(number, client_id, username);
         session.inbox = Some(Box::new(link));
         let inner = session.inner.get_mut();
-        (inner.session, inner.last_claim) = (Session::with_inbox(start, expiry_s), served);
+        (inner.session, inner.last_epoch) = (Session::with_inbox(start, expiry_s), epoch);
         // The CONNECT handler performs the first read itself.
         inner.inbox_read.read_requested = true;
         session

@@ -1,14 +1,12 @@
 //! One session on this node, shared by its connection, the subscription table and the registry.
 //!
-//! At most one connection is attached at a time. A newer connection takes the session over atomically, with all queued
-//! and in-flight messages; the older connection can no longer change it. An offline session keeps queueing messages
-//! until it expires.
+//! A session serves one connection. When its client reconnects, a new session is created from the inbox, and the older
+//! connection can no longer change anything.
 //!
 //! The session lock is held only for a few steps of the session state machine, and no other lock is acquired under it.
 
 pub(crate) mod backpressure;
 pub(crate) mod bounds;
-pub(crate) mod compat;
 mod duplicates;
 pub(crate) mod held_back;
 pub(crate) mod identity;
@@ -31,7 +29,7 @@ use crate::client_session::{
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, LeaseGate, Loss, LossReason, is_event_topic};
 use rollcall_session::{Delivery, OfferResult, Outgoing, QueueLimits, QueueUsage, Session};
-use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, QoS};
+use rollcall_types::{BootTime, ClientId, Epoch, QoS};
 use std::{
     fmt,
     net::IpAddr,
@@ -51,8 +49,6 @@ pub(crate) struct ClientSession {
     pub(crate) client_id: ClientId,
     /// The user that owns the session. No other user can resume it.
     pub(crate) username: Arc<str>,
-    /// Held while the session moves between the registry and the offline store, so that it is always in one of them.
-    pub(crate) location_lock: Mutex<()>,
     pub(crate) inbox: Option<Box<InboxLink>>,
     pub(crate) revocations: Revocations,
     connected: AtomicBool,
@@ -80,14 +76,10 @@ struct Inner {
     inbox_read: inbox::InboxReadState,
     /// The unique number that identifies the attached connection, if there is one.
     connection_number: Option<u64>,
-    last_claim: SessionClaim,
-    /// The epoch of the latest claim seen in the feed that resumes this session.
-    resuming_epoch: Epoch,
-    /// Set while the session is exported to another node that has not confirmed the handover yet.
-    pending_handover: Option<PendingHandover>,
+    /// The epoch of the most recent connection.
+    last_epoch: Epoch,
     /// The session expiry that the attached connection's claim recorded, in seconds.
     claimed_expiry_s: u32,
-    expires_at: Option<BootTime>,
     waker: Option<Waker>,
     ended: bool,
     /// The number of messages that the full in-memory queue has dropped.
@@ -101,21 +93,6 @@ struct Inner {
     unsent_retained: UnsentRetained,
     /// Set while the session's queue is full enough to slow down publishers.
     congestion: Option<Arc<Congestion>>,
-}
-
-/// The claim of a session's most recent connection.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct SessionClaim {
-    pub(crate) epoch: Epoch,
-    /// This node's incarnation at the time of the claim.
-    pub(crate) incarnation: Incarnation,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct PendingHandover {
-    target_epoch: Epoch,
-    /// Number of messages queued after the export.
-    queued_since_export: usize,
 }
 
 impl Inner {
@@ -180,12 +157,11 @@ pub(crate) struct PollStats {
 impl ClientSession {
     pub(crate) fn new(number: u64, client_id: ClientId, username: Arc<str>) -> Self {
         let (connected, memory_charged) = (AtomicBool::new(false), AtomicBool::new(true));
-        let (location_lock, inner, identity) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let (inner, identity) = (Mutex::default(), Mutex::default());
         ClientSession {
             number,
             client_id,
             username,
-            location_lock,
             inbox: None,
             revocations: Revocations::default(),
             connected,
@@ -202,39 +178,29 @@ impl ClientSession {
         qos > QoS::AtMostOnce && self.has_inbox()
     }
 
-    /// Returns true if the session outlives its connection in this node's memory.
-    pub(crate) fn is_persistent_in_memory(&self) -> bool {
-        !self.has_inbox() && self.inner.lock().session.expiry_s() > 0
-    }
-
     /// Describes the loss of a message that this session would have received at `qos`.
     pub(crate) fn loss(&self, reason: LossReason, qos: QoS) -> Loss {
-        let is_guaranteed = qos > QoS::AtMostOnce && (self.has_inbox() || self.is_persistent_in_memory());
+        let is_guaranteed = qos > QoS::AtMostOnce && self.has_inbox();
         Loss::of_client(reason, &self.client_id).guaranteed_if(is_guaranteed)
     }
 
     /// Describes the loss of messages from the in-memory queue, from which a session with an inbox loses only QoS 0.
     pub(crate) fn loss_from_memory(&self, reason: LossReason) -> Loss {
-        Loss::of_client(reason, &self.client_id).guaranteed_if(self.is_persistent_in_memory())
+        Loss::of_client(reason, &self.client_id).guaranteed_if(false)
     }
 
     pub(crate) fn set_identity(&self, identity: SessionIdentity) {
         *self.identity.lock() = Some(identity);
     }
 
-    /// Returns `None` for a session that moved from another node and has had no connection here yet.
+    /// Returns `None` until a connection is attached.
     pub(crate) fn identity(&self) -> Option<SessionIdentity> {
         self.identity.lock().clone()
     }
 
     /// Returns the epoch of the session's most recent connection.
     pub(crate) fn epoch(&self) -> Epoch {
-        self.inner.lock().last_claim.epoch
-    }
-
-    /// Returns this node's incarnation at the time of the session's most recent connection.
-    pub(crate) fn incarnation(&self) -> Incarnation {
-        self.inner.lock().last_claim.incarnation
+        self.inner.lock().last_epoch
     }
 
     /// Returns true if a connection is attached. The result may be stale, so use it only to choose among sessions.
@@ -289,11 +255,6 @@ impl ClientSession {
         }
 
         let (result, dropped_oldest, is_memory_full) = inner.offer_live(delivery, terms, now);
-        if let Some(handover) = &mut inner.pending_handover
-            && matches!(result, OfferResult::Queued | OfferResult::QueuedWithEvictions(_))
-        {
-            handover.queued_since_export += 1;
-        }
 
         let is_charged = inner.is_memory_charged();
         if !is_charged {

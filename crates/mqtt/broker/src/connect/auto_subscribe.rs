@@ -46,8 +46,7 @@ impl AutoSubscriber {
                 SubscribeResult::Granted { .. } => "granted",
                 SubscribeResult::Refused(ReasonCode::NotAuthorized) => "not_authorized",
                 SubscribeResult::Refused(ReasonCode::QuotaExceeded) => "limit_reached",
-                SubscribeResult::InvalidCondition { .. }
-                | SubscribeResult::Refused(ReasonCode::ImplementationSpecificError) => "invalid",
+                SubscribeResult::InvalidCondition { .. } => "invalid",
                 SubscribeResult::Refused(_) => return Err(ConnectRefusal::Unavailable),
             };
             Metrics::record_auto_subscriptions(outcome, 1);

@@ -2,10 +2,9 @@
 
 use crate::{
     client_session::{
-        ClientSession, SessionClaim,
+        ClientSession,
         inbox_link::{GroupLink, InboxLink},
     },
-    compat::IMPORTED_SESSION_EPOCH,
     config::BrokerConfig,
     connection::{Connection, registry::Registry},
     inbox_tasks::reader::InboxReader,
@@ -26,7 +25,7 @@ use rollcall_contracts::{
 use rollcall_export::{Exporter, receipts::Receipts};
 use rollcall_inbox::{Attach, AttachResult, Operation, Outcome, RetainedOffset, Subscription, UNREPORTED_MAX};
 use rollcall_session::{CloseReason, ConnectRefusal, InboxStart};
-use rollcall_types::{Epoch, IdPattern, Incarnation, formats};
+use rollcall_types::{Epoch, IdPattern, Incarnation};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -53,11 +52,11 @@ pub(crate) struct AttachedInbox {
 }
 
 /// A committed attach that has no local session yet.
-pub(super) struct CommittedAttach {
+struct CommittedAttach {
     readers: Arc<GroupReaders>,
-    pub(super) link: InboxLink,
-    pub(super) attached: AttachResult,
-    pub(super) suspended: Vec<String>,
+    link: InboxLink,
+    attached: AttachResult,
+    suspended: Vec<String>,
 }
 
 /// Resolves to true once the receipts that an earlier connection left are released.
@@ -81,7 +80,7 @@ pub(crate) struct InboxAttacher {
     admission: Arc<dyn Admission>,
     registry: Arc<Registry>,
     subscriptions: Arc<Subscriptions>,
-    pub(super) session_tasks: TaskTracker,
+    session_tasks: TaskTracker,
     session_events: Arc<SessionEvents>,
     inboxes: Arc<Inboxes>,
     limits: Arc<InstanceLimits>,
@@ -139,20 +138,21 @@ impl InboxAttacher {
         self.start_delivery(self.create_session(committed, request, granted), released, has_messages).await.map(Some)
     }
 
-    pub(super) async fn commit_attach(
+    async fn commit_attach(
         &self,
         request: &SessionRequest,
         granted: &ClaimGranted,
         incarnation: Incarnation,
     ) -> Result<Option<(CommittedAttach, ReceiptRelease)>, ConnectRefusal> {
-        let is_new = granted.session == Some(granted.epoch);
+        let Some(session) = granted.session else { return Ok(None) };
+        let is_new = session == granted.epoch;
         if let Some(earlier) = self.registry.session(&request.client_id) {
             drop(self.sessions.detach_from_inbox(&earlier, is_new));
         }
         if is_new && request.attach_params.session_expiry_s == 0 {
             return Ok(None);
         }
-        let group = self.inboxes.bootstrapped_log().map(|log| log.group_of(&request.client_id));
+        let group = self.inboxes.log().map(|log| log.group_of(&request.client_id));
         let readers =
             group.and_then(|group| self.inboxes.groups.get(&group)).ok_or(ConnectRefusal::SessionsUnavailable)?;
         if self.config.filter_at_delivery {
@@ -162,15 +162,11 @@ impl InboxAttacher {
         if let Some(room) = readers.link.log.wait_for_capacity(readers.link.id) {
             room.await;
         }
-        let session = granted.session.unwrap_or(granted.epoch);
-        let imports = session == IMPORTED_SESSION_EPOCH;
         let Some((mut attached, suspended)) =
             readers.link.attach(request, granted.epoch, session, incarnation, &self.session_tasks).await?
         else {
             self.metrics.record_limit_hit("inbox_bytes");
-            // An imported session stays in memory.
-            self.metrics
-                .record_loss(Loss::of_client(LossReason::SessionNotStored, &request.client_id), usize::from(!imports));
+            self.metrics.record_loss(Loss::of_client(LossReason::SessionNotStored, &request.client_id), 1);
             return Ok(None);
         };
         self.session_events.report_ended_inboxes(attached.ended.take().into_iter().collect());
@@ -185,7 +181,7 @@ impl InboxAttacher {
     }
 
     /// Announces the session's routes and reads its first messages.
-    pub(super) async fn start_delivery(
+    async fn start_delivery(
         &self,
         open: AttachedInbox,
         released: ReceiptRelease,
@@ -212,7 +208,7 @@ impl InboxAttacher {
     }
 
     /// Creates and registers the local session for an attached inbox.
-    pub(super) fn create_session(
+    fn create_session(
         &self,
         CommittedAttach { readers, link, attached, suspended }: CommittedAttach,
         request: &SessionRequest,
@@ -229,14 +225,15 @@ impl InboxAttacher {
             awaiting_pubrel: accepted,
             ..
         } = attached;
-        if let Some(out_of_date) = self.sessions.detached.discard(&request.client_id) {
-            self.sessions.end(&out_of_date.0);
-        }
         let whose = (self.registry.next_number(), request.client_id.clone(), request.username.clone());
-        let served = SessionClaim { epoch: granted.epoch, incarnation: link.incarnation };
         let start = InboxStart { first, sent, unreported_max: UNREPORTED_MAX, accepted };
-        let session =
-            Arc::new(ClientSession::with_inbox(whose, link, start, served, request.attach_params.session_expiry_s));
+        let session = Arc::new(ClientSession::with_inbox(
+            whose,
+            link,
+            start,
+            granted.epoch,
+            request.attach_params.session_expiry_s,
+        ));
         if !Mutant::InboxSessionNotifiesNoOwner.is_on() {
             session.revocations.start(&*self.store, &request.client_id, granted);
         }
@@ -304,7 +301,7 @@ impl GroupLink {
     /// Makes every node check the messages of this group at delivery. The next attach is proposed behind this operation,
     /// and its outcome shows whether it took effect.
     fn require_read_checks(&self, incarnation: Incarnation) {
-        if !self.requires_read_checks.load(Ordering::SeqCst) && self.log.supports(formats::READ_CHECKS) {
+        if !self.requires_read_checks.load(Ordering::SeqCst) {
             drop(self.log.propose(self.id, incarnation, Operation::RequireReadChecks));
         }
     }
@@ -325,9 +322,9 @@ impl GroupLink {
             epoch,
             session,
             username: request.username.clone(),
-            identity: request.identity.to_bytes(self.log.supports(formats::LOGIN_REFRESH)),
+            identity: request.identity.to_bytes(),
             expiry_s,
-            expects_import: session == IMPORTED_SESSION_EPOCH,
+            expects_import: false,
         };
         let proposed = self.log.propose(self.id, incarnation, Operation::Attach(Box::new(attach)));
         let mut attaching =

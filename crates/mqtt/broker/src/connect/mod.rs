@@ -3,7 +3,6 @@
 
 pub(crate) mod authorize;
 pub(crate) mod auto_subscribe;
-mod compat;
 pub(crate) mod deleted_users;
 pub(crate) mod flapping;
 pub(crate) mod held_claim;
@@ -13,8 +12,6 @@ pub(crate) mod takeover;
 
 use crate::{
     access::AccessEnforcer,
-    client_session::SessionClaim,
-    compat::Handover,
     config::BrokerConfig,
     connect::{
         authorize::{ConnectAuthorizer, enhanced::VerifiedAccount},
@@ -74,7 +71,6 @@ pub struct Connector {
     wills: Arc<Wills>,
     unrouted: Arc<PublisherQueues>,
     access: Arc<AccessEnforcer>,
-    handover: Arc<Handover>,
     authorizer: Arc<ConnectAuthorizer>,
     attacher: Arc<InboxAttacher>,
     auto_subscriber: Arc<AutoSubscriber>,
@@ -106,7 +102,6 @@ impl Connector {
         sessions: &Arc<Sessions>,
         wills: &Arc<Wills>,
         access: &Arc<AccessEnforcer>,
-        handover: &Arc<Handover>,
         authorizer: &Arc<ConnectAuthorizer>,
         attacher: &Arc<InboxAttacher>,
         auto_subscriber: &Arc<AutoSubscriber>,
@@ -130,7 +125,6 @@ impl Connector {
             wills: wills.clone(),
             unrouted: delivery.unrouted.clone(),
             access: access.clone(),
-            handover: handover.clone(),
             authorizer: authorizer.clone(),
             attacher: attacher.clone(),
             auto_subscriber: auto_subscriber.clone(),
@@ -264,7 +258,6 @@ impl Connector {
             return Err(ConnectRefusal::Flapping);
         }
         let mut session_request = SessionRequest::from_connect(&request, &account, peer.ip());
-        let before = self.handover.inspect_before_claim(&session_request, self.authorizer.is_bound(&account)).await?;
         let claimed_at = self.lease.now();
         let granted = self.claim(&client_id, || self.claim_details(&request, &account, peer)).await;
         let granted = granted.map_err(refusal_for_claim_error)?;
@@ -277,20 +270,13 @@ impl Connector {
         }
         let fresh = UnattachedClaim::new(&*self.store, client_id.clone(), granted.epoch, discard);
         self.authorizer.confirm_identity((&client_id, granted.epoch), &account, has_identity, rejection).await?;
-        let older = self.handover.inspect_after_claim(&client_id, &granted);
         if granted.session.is_some_and(|began| began != granted.epoch)
             && self.admission.last_deletion(&account.username).is_some()
         {
             Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
         }
-        let (turn, inbox, in_memory) = match older {
-            None => (turn, self.attacher.attach(&mut session_request, &granted, incarnation).await?, None),
-            Some(older) => {
-                Box::pin(self.open_older_session(older, &session_request, before, (&granted, incarnation), turn))
-                    .await?
-            }
-        };
-        let resumable = inbox.as_ref().map(|inbox| inbox.session.clone()).or(in_memory);
+        let inbox = self.attacher.attach(&mut session_request, &granted, incarnation).await?;
+        let resumable = inbox.as_ref().map(|inbox| inbox.session.clone());
         // Waiting for a will uses no CPU, so the next CONNECT may start.
         committed.notify_one();
         let will_guard = previous_wills.guard();
@@ -298,14 +284,13 @@ impl Connector {
         fresh.mark_attached();
         // There is no await from here on, so dropping the future cannot leak the claim.
         let number = self.registry.next_number();
-        let served = SessionClaim { epoch: granted.epoch, incarnation };
         let is_clean = session_request.attach_params.session_expiry_s == 0;
-        let (session, goes_on) = self.sessions.resume_or_create(session_request, resumable, number, served);
+        let (session, goes_on) = self.sessions.resume_or_create(session_request, resumable, number, granted.epoch);
         if is_clean && !goes_on {
             session.revocations.start(&*self.store, &client_id, &granted);
         }
         let session_present = goes_on && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
-        let read_checks = self.read_checks.select(&account, &session, is_clean, session_present);
+        let read_checks = self.read_checks.select(&account, &session, session_present);
         let connection = Arc::new(
             Connection::new(
                 ConnectionParams {

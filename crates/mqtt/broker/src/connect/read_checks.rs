@@ -35,13 +35,11 @@ impl ReadCheckSelector {
         &self,
         account: &Account,
         session: &ClientSession,
-        is_clean: bool,
         is_resumed: bool,
     ) -> Option<Arc<ReadChecks>> {
-        // A persistent session in a node's memory could move to a node that does not check its messages.
         let filters = match &session.inbox {
             Some(link) => link.group.requires_read_checks.load(Ordering::SeqCst),
-            None => self.filter_at_delivery && is_clean,
+            None => self.filter_at_delivery,
         };
         if filters {
             return Some(self.every_topic.clone());

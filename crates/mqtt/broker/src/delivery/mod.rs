@@ -25,7 +25,6 @@ use crate::{
         publisher_queues::PublisherQueues,
         republished::{Receiver, RecentDeliveries, is_republished},
     },
-    inboxes::Inboxes,
     metrics::{DropReason, Metrics},
     permissions::Permissions,
     resources::Resources,
@@ -43,7 +42,7 @@ use rollcall_inbox::{DirectMessage, Operation, Overflow, is_will_id};
 use rollcall_resources::integration::TraceEvent;
 use rollcall_routing::{ConditionCheck, IgnoreConditions};
 use rollcall_session::{CloseReason, Delivery, OfferResult, QueueMemory};
-use rollcall_types::{BootTime, Message, QoS, QueuePolicy, formats};
+use rollcall_types::{BootTime, Message, QoS, QueuePolicy};
 use std::{
     collections::BTreeSet,
     future::Future,
@@ -81,7 +80,6 @@ pub struct LocalDelivery {
     admission: Arc<dyn Admission>,
     subscriptions: Arc<Subscriptions>,
     session_events: Arc<SessionEvents>,
-    inboxes: Arc<Inboxes>,
     traces: Arc<TraceLog>,
     /// Separate from `republished`, whose traffic would soon displace a will.
     pub(crate) recent_wills: Mutex<RecentDeliveries>,
@@ -94,7 +92,7 @@ pub struct LocalDelivery {
 }
 
 impl LocalDelivery {
-    pub(crate) fn new(resources: &Resources, session_events: &Arc<SessionEvents>, inboxes: &Arc<Inboxes>) -> Arc<Self> {
+    pub(crate) fn new(resources: &Resources, session_events: &Arc<SessionEvents>) -> Arc<Self> {
         Arc::new_cyclic(|this| LocalDelivery {
             this: this.clone(),
             evaluator: resources.evaluator.clone(),
@@ -108,7 +106,6 @@ impl LocalDelivery {
             admission: resources.admission.clone(),
             subscriptions: resources.subscriptions.clone(),
             session_events: session_events.clone(),
-            inboxes: inboxes.clone(),
             traces: resources.traces.clone(),
             recent_wills: Mutex::default(),
             republished: Mutex::default(),
@@ -131,9 +128,6 @@ impl LocalDelivery {
     /// inbox. `marker` has the will's topic and QoS. Returns false if the marker must be repeated, because a QoS 0 will
     /// waits behind an earlier barrier, where new inbox messages could overtake it.
     pub(crate) fn place_barriers(&self, marker: &Message) -> bool {
-        if !self.inboxes.supports(formats::INBOX_BARRIERS) {
-            return true;
-        }
         let wanted =
             self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain()).sessions;
         let members = self.subscriptions.members_with_inbox(&marker.topic);

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rollcall_contracts::{FanOut, LeaseGate, Loss, LossReason, NodeDelivery, PeerPublisher, UnservedGroup};
 use rollcall_inbox::MemberChoice;
 use rollcall_session::Delivery;
-use rollcall_types::{Destination, Message, QoS, QueuePolicy, formats};
+use rollcall_types::{Destination, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -96,11 +96,9 @@ impl SharedDispatcher {
     async fn send_to_full_inbox(&self, message: &Arc<Message>, filter: &Arc<str>) {
         let mut among_inboxes =
             UnservedGroup { group: filter.clone(), tried: self.non_inbox_destinations(filter), client_hash: 0 };
-        let can_overflow = self.inboxes.supports(formats::QUEUE_POLICIES);
-        let mut reason = if can_overflow { LossReason::ShareEnded } else { LossReason::NoMember };
+        let mut reason = LossReason::ShareEnded;
         let is_guaranteed = self.has_persistent_member(filter);
-        while can_overflow && let Some(Destination::Inboxes(group)) = self.peers.choose_next_destination(&among_inboxes)
-        {
+        while let Some(Destination::Inboxes(group)) = self.peers.choose_next_destination(&among_inboxes) {
             match self.inboxes.offer_to_members(group, message, filter, MemberChoice::Overflow, 0).await {
                 Some(true) => return,
                 // The group's last member has just left.

@@ -123,7 +123,7 @@ mod tests {
             cause: code.to_owned(),
             why: why.to_owned(),
         };
-        refusal.into()
+        RefusalRecord { refusal, detail: RefusalDetail { code: code.to_owned(), ..RefusalDetail::default() } }
     }
 
     fn on_topic(topic: &str) -> RefusalRecord {

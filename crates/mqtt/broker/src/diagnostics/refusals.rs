@@ -2,10 +2,7 @@
 
 use crate::{
     connection::Connection,
-    diagnostics::{
-        denials::Denial,
-        refusal_store::{RefusalStore, matches},
-    },
+    diagnostics::{denials::Denial, refusal_store::RefusalStore},
     peers::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
         wire::{PeerReply, PeerRequest},
@@ -98,17 +95,7 @@ impl Refusals for RefusalLog {
 
 async fn search_peer(links: &dyn SessionLinks, node: NodeId, query: &RefusalQuery) -> Option<Vec<RefusalRecord>> {
     match call_peer(links, node, &PeerRequest::SearchRefusals(query.clone()), PEER_REQUEST_TIMEOUT).await {
-        PeerCallResult::Replied(PeerReply::RefusalRecords(records)) => return Some(records),
-        // The peer runs an earlier release, which only searches by text.
-        PeerCallResult::Refused => {}
-        _ => return None,
+        PeerCallResult::Replied(PeerReply::RefusalRecords(records)) => Some(records),
+        _ => None,
     }
-    let text = query.client_id.as_deref().map_or(query.text.as_str(), truncated).to_owned();
-    let request = PeerRequest::ListRefusals { text, limit: u32::try_from(query.limit).unwrap_or(u32::MAX) };
-    let PeerCallResult::Replied(PeerReply::Refusals(refusals)) =
-        call_peer(links, node, &request, PEER_REQUEST_TIMEOUT).await
-    else {
-        return None;
-    };
-    Some(refusals.into_iter().map(RefusalRecord::from).filter(|record| matches(record, query)).collect())
 }

@@ -1,5 +1,5 @@
 //! Drains the node for a planned stop: disconnects the clients as fast as other nodes accept them, then waits until
-//! their claims are released and their sessions have moved.
+//! their claims are released.
 
 mod closing;
 mod pacing;
@@ -7,8 +7,6 @@ pub(crate) mod reconnects;
 pub(crate) mod shedding;
 
 use crate::{
-    client_session::ClientSession,
-    compat::Handover,
     connection::{Connection, registry::Registry, sockets::Sockets},
     resources::Resources,
 };
@@ -30,8 +28,6 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_FRACTION: f64 = 0.2;
 /// Fraction of the time budget after which the remaining sockets are closed by force.
 const FORCE_CLOSE_FRACTION: f64 = 0.8;
-/// Maximum wait for disconnected clients to reconnect to another node, which then fetches their sessions.
-const SESSION_HANDOVER_TIMEOUT: Duration = Duration::from_millis(3000);
 /// Maximum wait until the fleets know when the disconnected clients last published.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,20 +48,18 @@ pub struct Drainer {
     sockets: Arc<Sockets>,
     session_tasks: TaskTracker,
     publish_tasks: TaskTracker,
-    handover: Arc<Handover>,
     /// The Server Reference that drained clients receive.
     server_reference: Mutex<Option<Arc<str>>>,
 }
 
 impl Drainer {
-    pub(crate) fn new(resources: &Resources, handover: &Arc<Handover>) -> Arc<Self> {
+    pub(crate) fn new(resources: &Resources) -> Arc<Self> {
         Arc::new(Drainer {
             store: resources.store.clone(),
             registry: resources.registry.clone(),
             sockets: resources.sockets.clone(),
             session_tasks: resources.session_tasks.clone(),
             publish_tasks: resources.publish_tasks.clone(),
-            handover: handover.clone(),
             server_reference: Mutex::default(),
         })
     }
@@ -88,17 +82,11 @@ impl Drainer {
         self.sockets.close_pending();
         let mut remaining = self.registry.connections();
         remaining.sort_unstable_by_key(|connection| connection.number);
-        let sessions = remaining.iter().map(|connection| connection.session.clone()).collect();
-        Drain { drainer: self, remaining, sessions, closing: ClosingConnections::new(reason) }
+        let notified = remaining.len();
+        Drain { drainer: self, remaining, notified, closing: ClosingConnections::new(reason) }
     }
 
-    async fn wait_for_cleanup(
-        &self,
-        start: Instant,
-        budget: Duration,
-        sessions: Vec<Arc<ClientSession>>,
-    ) -> DrainReport {
-        let notified = sessions.len();
+    async fn wait_for_cleanup(&self, start: Instant, budget: Duration, notified: usize) -> DrainReport {
         if timeout_at(start + budget.mul_f64(FORCE_CLOSE_FRACTION), self.sockets.wait_all_closed()).await.is_err() {
             tracing::warn!(
                 left = self.sockets.count(),
@@ -107,15 +95,13 @@ impl Drainer {
             self.close_all(DisconnectReason::NodeLost);
         }
         let closed = timeout_at(start + budget, self.sockets.wait_all_closed()).await.is_ok();
-        // Wait for session handovers to this node that are in progress, because their claims are released afterwards.
+        // Wait for the inboxes that are still being detached.
         self.session_tasks.close();
         let _ = timeout_at(start + budget, self.session_tasks.wait()).await;
         self.publish_tasks.close();
         let _ = timeout_at(start + budget, self.publish_tasks.wait()).await;
         let rest = (start + budget).saturating_duration_since(Instant::now());
         let all_released = self.store.wait_for_releases(rest).await;
-        let fetched_by = (start + budget).min(Instant::now() + SESSION_HANDOVER_TIMEOUT);
-        let _ = timeout_at(fetched_by, self.handover.wait_until_sessions_gone(sessions)).await;
         let reported_by = (start + budget).min(Instant::now() + REPORT_TIMEOUT);
         let _ = timeout_at(reported_by, self.registry.activity.wait_until_closes_reported()).await;
         DrainReport { notified, still_open: if closed { 0 } else { self.sockets.count() }, all_released }
@@ -156,7 +142,8 @@ pub struct Drain<'a> {
     /// The connections that were not asked to close yet, oldest first.
     remaining: Vec<Arc<Connection>>,
     closing: ClosingConnections,
-    sessions: Vec<Arc<ClientSession>>,
+    /// The number of connections when the drain began.
+    notified: usize,
 }
 
 impl Drain<'_> {
@@ -183,15 +170,15 @@ impl Drain<'_> {
         }
     }
 
-    /// Closes the remaining connections at once. Then waits until all sockets are closed, all releases are applied and
-    /// other nodes have fetched the sessions. Takes at most `budget`.
+    /// Closes the remaining connections at once. Then waits until all sockets are closed and all releases are applied.
+    /// Takes at most `budget`.
     pub async fn finish(self, budget: Duration) -> DrainReport {
-        let (start, Drain { drainer, remaining, mut closing, sessions }) = (Instant::now(), self);
+        let (start, Drain { drainer, remaining, mut closing, notified }) = (Instant::now(), self);
         remaining.into_iter().for_each(|connection| closing.push(connection));
         let patience = HANDSHAKE_TIMEOUT.min(budget.mul_f64(HANDSHAKE_FRACTION));
         let _ = timeout(patience, drainer.sockets.wait_all_closed()).await;
         drop(closing);
-        drainer.wait_for_cleanup(start, budget, sessions).await
+        drainer.wait_for_cleanup(start, budget, notified).await
     }
 
     /// Keeps the remaining connections and accepts CONNECTs again.

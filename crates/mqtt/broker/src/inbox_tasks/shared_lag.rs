@@ -66,7 +66,7 @@ impl SharedLag {
 
     async fn lags_in_inboxes(&self) -> BTreeMap<Arc<str>, usize> {
         let mut lags = BTreeMap::new();
-        let Some(log) = self.inboxes.bootstrapped_log() else { return lags };
+        let Some(log) = self.inboxes.log() else { return lags };
         let behind = |after: &str| Query::Filters {
             prefix: SHARE_PREFIX.to_owned(),
             after: after.to_owned(),

@@ -55,15 +55,9 @@ impl Inboxes {
         })
     }
 
-    /// Returns `None` until the cluster has bootstrapped its inbox groups.
-    pub fn bootstrapped_log(&self) -> Option<&Arc<dyn InboxLog>> {
-        self.log.as_ref().filter(|log| log.is_bootstrapped())
-    }
-
-    /// Returns true if the cluster has inbox groups and a capability in [`rollcall_types::formats`].
-    #[must_use]
-    pub fn supports(&self, capability: u8) -> bool {
-        self.bootstrapped_log().is_some_and(|log| log.supports(capability))
+    /// Returns `None` if the broker runs without a cluster.
+    pub fn log(&self) -> Option<&Arc<dyn InboxLog>> {
+        self.log.as_ref()
     }
 
     /// Counts the offline sessions in the inbox groups that this node leads.
@@ -81,7 +75,7 @@ impl Inboxes {
     }
 
     fn sum_over_led_groups(&self, count: fn(InboxStats) -> u64) -> usize {
-        let Some(log) = self.bootstrapped_log() else { return 0 };
+        let Some(log) = self.log() else { return 0 };
         let mut sum = 0;
         for group in log.groups() {
             log.inspect_if_leader(group, &mut |state, _| sum += count(state.counts()));

@@ -4,7 +4,7 @@ use crate::inboxes::{Inboxes, with_remaining_expiry};
 use futures_util::future::try_join_all;
 use rollcall_contracts::{ControlError, InboxLog, PersistentSession, QueuedMessages, SessionPage, StatusError};
 use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, InboxReadRequest, Outcome, Query, Reader, SessionView};
-use rollcall_types::{ClientId, Epoch, InboxGroup, Message, formats};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Message};
 use std::sync::Arc;
 
 /// Maximum size of the queued messages that one request reads for an operator.
@@ -13,20 +13,19 @@ const SHOWN_BYTES_MAX: u32 = 4 << 20;
 impl Inboxes {
     /// Reads the client's session from its inbox group.
     pub async fn find_session(&self, client_id: &ClientId) -> Result<Option<SessionView>, ControlError> {
-        let Some(log) = self.bootstrapped_log() else { return Ok(None) };
+        let Some(log) = self.log() else { return Ok(None) };
         let found = query_sessions(&**log, log.group_of(client_id), Query::Session(client_id.clone())).await?;
         Ok(found.into_iter().next())
     }
 
     /// Returns the client's session in the form shown to operators.
     pub async fn describe_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
-        let (view, log) =
-            self.find_session(client_id).await?.zip(self.bootstrapped_log()).ok_or(ControlError::NoSession)?;
+        let (view, log) = self.find_session(client_id).await?.zip(self.log()).ok_or(ControlError::NoSession)?;
         with_drop_counts(&**log, log.group_of(client_id), vec![view]).await?.pop().ok_or(ControlError::NoSession)
     }
 
     pub(crate) async fn suspended_filters(&self, client_id: &ClientId) -> Result<Vec<String>, ControlError> {
-        let Some(log) = self.bootstrapped_log().filter(|log| log.supports(formats::SUSPENDED_SUBSCRIPTIONS)) else {
+        let Some(log) = self.log() else {
             return Ok(Vec::new());
         };
         match log.query(log.group_of(client_id), Query::SuspendedFilters(client_id.clone())).await {
@@ -37,7 +36,7 @@ impl Inboxes {
 
     /// Reads the start of the client's inbox without changing it.
     pub async fn oldest_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError> {
-        let log = self.bootstrapped_log().ok_or(ControlError::NoSession)?;
+        let log = self.log().ok_or(ControlError::NoSession)?;
         let group = log.group_of(client_id);
         let Ok((index, InboxQueryResponse::Sessions(sessions))) =
             log.query(group, Query::Session(client_id.clone())).await
@@ -61,7 +60,7 @@ impl Inboxes {
     }
 
     pub async fn list_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {
-        let Some(log) = self.bootstrapped_log() else { return Ok(SessionPage::default()) };
+        let Some(log) = self.log() else { return Ok(SessionPage::default()) };
         let asked = log.groups().into_iter().map(|group| list_group_sessions(&**log, group, after.clone(), limit + 1));
         let mut sessions: Vec<_> = try_join_all(asked).await?.into_iter().flatten().collect();
         sessions.sort_unstable_by(|one, other| one.client_id.cmp(&other.client_id));
@@ -97,7 +96,7 @@ impl Inboxes {
         client_id: &ClientId,
         step: InboxMaintenance,
     ) -> Result<Outcome, ControlError> {
-        let Some(log) = self.bootstrapped_log() else { return Ok(Outcome::Stale) };
+        let Some(log) = self.log() else { return Ok(Outcome::Stale) };
         let outcome = log.propose_maintenance(log.group_of(client_id), step).await;
         outcome.map_err(|_| ControlError::Unavailable { may_have_happened: true })
     }
@@ -144,14 +143,10 @@ async fn with_drop_counts(
     group: InboxGroup,
     views: Vec<SessionView>,
 ) -> Result<Vec<PersistentSession>, ControlError> {
-    let mut dropped = vec![0; views.len()];
-    if log.supports(formats::QUEUE_POLICIES) {
-        let query = Query::Dropped(views.iter().map(|view| view.client_id.clone()).collect());
-        let Ok((_, InboxQueryResponse::Dropped(counts))) = log.query(group, query).await else {
-            return Err(StatusError::NoQuorum.into());
-        };
-        dropped = counts;
-    }
+    let query = Query::Dropped(views.iter().map(|view| view.client_id.clone()).collect());
+    let Ok((_, InboxQueryResponse::Dropped(dropped))) = log.query(group, query).await else {
+        return Err(StatusError::NoQuorum.into());
+    };
     Ok(views.into_iter().zip(dropped).map(|(view, dropped)| PersistentSession::new(view, dropped)).collect())
 }
 

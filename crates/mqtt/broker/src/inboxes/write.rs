@@ -38,7 +38,7 @@ impl Inboxes {
     pub(crate) async fn flush_writes(&self) {
         self.routing.wait().await;
         self.pending_writes.wait().await;
-        if let Some(log) = self.bootstrapped_log() {
+        if let Some(log) = self.log() {
             log.flush().await;
         }
     }

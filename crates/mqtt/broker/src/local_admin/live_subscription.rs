@@ -2,7 +2,7 @@
 //! causes no events, and status queries do not see it. It subscribes with QoS 0, so it never delays a publisher.
 
 use crate::{
-    client_session::{ClientSession, SessionClaim},
+    client_session::ClientSession,
     connection::{Connection, ConnectionCommand, ConnectionParams, registry::Registry},
     metrics::Metrics,
     resources::Resources,
@@ -123,7 +123,7 @@ impl LiveSubscriptions {
             inflight_limit: rollcall_session::InflightLimit::None,
             topic_alias_maximum: 0,
         };
-        session.attach(number, SessionClaim { epoch, incarnation }, params, self.lease.now());
+        session.attach(number, epoch, params, self.lease.now());
         let params = ConnectionParams {
             number,
             client_id,

@@ -16,7 +16,7 @@ use crate::{
     metrics::Metrics,
     peers::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
-        wire::{PeerReply, PeerRequest, parse_client_id},
+        wire::{PeerReply, PeerRequest, SessionChangeResult, parse_client_id},
     },
     resources::Resources,
     retained::Retained,
@@ -26,7 +26,7 @@ use crate::{
     subscriptions::Subscriptions,
     traces::TraceLog,
 };
-use rollcall_contracts::{Admission, ConnectionRecord, ConnectionTraffic, PresenceStore, RefusalQuery, ScaleOut};
+use rollcall_contracts::{Admission, ConnectionRecord, ConnectionTraffic, PresenceStore, ScaleOut};
 use rollcall_session::QueueLimits;
 use rollcall_types::{ClientId, NodeId};
 use std::{sync::Arc, time::Duration};
@@ -41,7 +41,6 @@ pub struct LocalAdmin {
     pub inboxes: Arc<Inboxes>,
     pub refreshes: LoginRefreshes,
     pub live_subscriptions: LiveSubscriptions,
-    filter_at_delivery: bool,
     admission: Arc<dyn Admission>,
     metrics: Arc<Metrics>,
     peer_client: PeerClient,
@@ -75,7 +74,6 @@ impl LocalAdmin {
             inboxes: inboxes.clone(),
             refreshes,
             live_subscriptions: LiveSubscriptions::new(resources, retained),
-            filter_at_delivery: resources.config.filter_at_delivery,
             admission: resources.admission.clone(),
             metrics: resources.metrics.clone(),
             peer_client: resources.peer_client.clone(),
@@ -117,19 +115,17 @@ impl LocalAdmin {
 
     pub(crate) async fn handle(&self, request: PeerRequest) -> Result<PeerReply, String> {
         Ok(match request {
-            PeerRequest::GetSession { client_id } => self.describe_local_session(&parse_client_id(&client_id)?).await,
+            PeerRequest::GetSession { client_id } => self.describe_local_session(&parse_client_id(&client_id)?),
             PeerRequest::Subscribe { client_id, epoch, subscription } => PeerReply::ChangeResult(
                 self.subscribe_locally(&parse_client_id(&client_id)?, epoch, subscription).await.into(),
             ),
             PeerRequest::Unsubscribe { client_id, epoch, filter } => PeerReply::ChangeResult(
                 self.unsubscribe_locally(&parse_client_id(&client_id)?, epoch, &filter).await.into(),
             ),
-            PeerRequest::EndSession { client_id, up_to } => {
-                PeerReply::ChangeResult(self.end_local_session(&parse_client_id(&client_id)?, up_to).await.into())
-            }
-            PeerRequest::ListSuspensions(client_id) => {
-                self.local_suspensions(&client_id).await.map_or(PeerReply::Unavailable, PeerReply::Suspensions)
-            }
+            PeerRequest::EndSession { client_id, up_to } => PeerReply::ChangeResult(SessionChangeResult::Applied {
+                changed: self.end_local_session(&parse_client_id(&client_id)?, up_to),
+            }),
+            PeerRequest::ListSuspensions(client_id) => PeerReply::Suspensions(self.local_suspensions(&client_id)),
             PeerRequest::ListInterests { prefix, after, limit, with_members } => {
                 self.interest_page(&prefix, &after, limit, with_members)
             }
@@ -138,10 +134,6 @@ impl LocalAdmin {
             }
             PeerRequest::CountTopics => PeerReply::TopicCounts(self.metrics.topics.counts()),
             PeerRequest::CountRouting => PeerReply::Routing(self.routing_report().await),
-            PeerRequest::ListRefusals { text, limit } => {
-                let records = self.refusals.find_local(RefusalQuery { text, client_id: None, limit: limit as usize });
-                PeerReply::Refusals(records.into_iter().map(|record| record.refusal).collect())
-            }
             PeerRequest::SearchRefusals(query) => PeerReply::RefusalRecords(self.refusals.find_local(query)),
             PeerRequest::ListConnections(client_id) => PeerReply::Connections(self.local_connections(&client_id)),
             PeerRequest::GetUnacknowledgedTime(client_id) => PeerReply::UnacknowledgedMs(
@@ -196,7 +188,7 @@ impl LocalAdmin {
     #[must_use]
     pub fn suspensions(&self) -> Option<(u64, ClientId)> {
         let mut found = Vec::from_iter(self.subscriptions.suspensions());
-        if let Some(log) = self.inboxes.bootstrapped_log() {
+        if let Some(log) = self.inboxes.log() {
             for group in log.groups() {
                 log.inspect_if_leader(group, &mut |state, _| found.extend(state.offline_suspensions()));
             }

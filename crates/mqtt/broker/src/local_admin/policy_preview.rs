@@ -3,11 +3,11 @@
 
 use crate::{
     client_session::SessionIdentity, inboxes::queries::sessions_if_leader, local_admin::LocalAdmin,
-    peers::wire::PeerReply, sessions::store::DetachedSession,
+    peers::wire::PeerReply,
 };
 use rollcall_cluster::{ProposedPolicies, PublishProbe, RevocationList};
 use rollcall_contracts::{Admission, InboxLog, PermissionCheck, PermissionRequest, PolicyImpact};
-use rollcall_types::{ClientId, InboxGroup, Subscription, formats, split_shared};
+use rollcall_types::{ClientId, InboxGroup, Subscription, split_shared};
 use std::{net::IpAddr, time::Duration};
 use tokio::{task::yield_now, time::timeout};
 
@@ -21,27 +21,22 @@ struct Comparison<'a> {
     current: &'a dyn Admission,
     proposed: PermissionCheck<'a>,
     probes: &'a [PublishProbe],
-    filter_at_delivery: bool,
-    inboxes_can_suspend: bool,
 }
 
 struct Client<'a> {
     id: &'a ClientId,
     identity: SessionIdentity,
     migrated_to: Option<IpAddr>,
-    has_inbox: bool,
     subscriptions: Vec<Subscription>,
 }
 
 impl LocalAdmin {
     pub(super) async fn local_impact(&self, proposed: &ProposedPolicies) -> PeerReply {
-        let log = self.inboxes.bootstrapped_log();
+        let log = self.inboxes.log();
         let comparison = Comparison {
             current: &*self.admission,
             proposed: self.admission.with_policies(&proposed.stored),
             probes: &proposed.probes,
-            filter_at_delivery: self.filter_at_delivery,
-            inboxes_can_suspend: log.is_some_and(|log| log.supports(formats::SUSPENDED_SUBSCRIPTIONS)),
         };
         let count = async {
             let (mut total, mut groups) = (self.count_local_sessions(&comparison).await, Vec::new());
@@ -71,9 +66,8 @@ impl LocalAdmin {
     }
 
     async fn count_local_sessions(&self, comparison: &Comparison<'_>) -> PolicyImpact {
-        let mut sessions: Vec<_> =
+        let sessions: Vec<_> =
             self.registry.connections().iter().map(|one| (one.session.clone(), one.migrated_to())).collect();
-        sessions.extend(self.sessions.detached.all().into_iter().map(|DetachedSession(session)| (session, None)));
         let mut total = PolicyImpact::default();
         for batch in sessions.chunks(BATCH_SIZE.into()) {
             for (session, migrated_to) in batch {
@@ -82,7 +76,6 @@ impl LocalAdmin {
                     id: &session.client_id,
                     identity,
                     migrated_to: *migrated_to,
-                    has_inbox: session.has_inbox(),
                     subscriptions: self.subscriptions.export(session),
                 }));
             }
@@ -105,8 +98,7 @@ impl Comparison<'_> {
                     continue;
                 };
                 let subscriptions = session.subscriptions.iter().map(Subscription::from).collect();
-                let client =
-                    Client { id: &session.client_id, identity, migrated_to: None, has_inbox: true, subscriptions };
+                let client = Client { id: &session.client_id, identity, migrated_to: None, subscriptions };
                 total.merge(self.impact_on(&client));
             }
             yield_now().await;
@@ -130,13 +122,9 @@ impl Comparison<'_> {
         for Subscription { filter, qos, .. } in &client.subscriptions {
             let shared = split_shared(filter).map(|(_, topics)| topics);
             let request = PermissionRequest::subscribe(id, shared.unwrap_or(filter), source);
-            // Filtering at delivery keeps such a subscription, and withholds its messages as a suspension would.
-            let is_kept =
-                !client.has_inbox || self.inboxes_can_suspend || (self.filter_at_delivery && shared.is_none());
             match self.new_decision(client, PermissionRequest { qos: *qos, ..request }) {
                 Some(true) => impact.subscriptions_resumed += 1,
-                Some(false) if is_kept => impact.subscriptions_suspended += 1,
-                Some(false) => impact.subscriptions_removed += 1,
+                Some(false) => impact.subscriptions_suspended += 1,
                 None => {}
             }
         }

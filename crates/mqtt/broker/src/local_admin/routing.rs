@@ -59,7 +59,7 @@ impl LocalAdmin {
 
     fn routing_counts(&self) -> RoutingCounts {
         let mut counts = self.subscriptions.routing_counts();
-        let Some(log) = self.inboxes.bootstrapped_log() else { return counts };
+        let Some(log) = self.inboxes.log() else { return counts };
         for group in log.groups() {
             log.inspect_if_leader(group, &mut |state, _| {
                 let routing = state.subscription_routing();

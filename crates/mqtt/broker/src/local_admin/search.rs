@@ -1,8 +1,6 @@
 //! Searches the sessions in this node's memory for subscriptions and slow subscribers.
 
-use crate::{
-    client_session::ClientSession, connection::Connection, local_admin::LocalAdmin, sessions::store::DetachedSession,
-};
+use crate::{client_session::ClientSession, connection::Connection, local_admin::LocalAdmin};
 use rollcall_contracts::DelayedSubscriber;
 use rollcall_inbox::{FoundSubscription, SubscriptionSearch};
 use rollcall_search::{Matches, Ranking, Scan, Window};
@@ -21,9 +19,6 @@ impl LocalAdmin {
         window: Window,
     ) -> Ranking<FoundSubscription> {
         let mut ranking = Ranking::new(window);
-        let offline: Vec<Arc<ClientSession>> =
-            self.sessions.detached.all().into_iter().map(|DetachedSession(session)| session).collect();
-        self.rank_subscriptions(&offline, search, &mut ranking).await;
         for shard in 0..self.registry.shard_count() {
             let connected: Vec<Arc<ClientSession>> =
                 self.registry.connections_in(shard).iter().map(|connection| connection.session.clone()).collect();

@@ -1,7 +1,7 @@
 //! Reads and changes one client's session on this node, and explains why subscriptions are suspended.
 
 use crate::{
-    client_session::{ClientSession, SessionIdentity},
+    client_session::SessionIdentity,
     connection::Connection,
     diagnostics::denials::Requester,
     local_admin::LocalAdmin,
@@ -23,13 +23,12 @@ type Reasons = BTreeMap<String, String>;
 
 impl LocalAdmin {
     /// Returns the epoch and subscriptions of the client's local session.
-    pub(super) async fn describe_local_session(&self, client_id: &ClientId) -> PeerReply {
-        match self.sessions.find(client_id).await {
-            Ok(Some(session)) => {
+    pub(super) fn describe_local_session(&self, client_id: &ClientId) -> PeerReply {
+        match self.registry.session(client_id) {
+            Some(session) => {
                 PeerReply::Session { epoch: session.epoch(), subscriptions: self.subscriptions.export(&session) }
             }
-            Ok(None) => PeerReply::None,
-            Err(_) => PeerReply::Unavailable,
+            None => PeerReply::None,
         }
     }
 
@@ -64,14 +63,11 @@ impl LocalAdmin {
         epoch: Epoch,
         filter: &str,
     ) -> Result<bool, ControlError> {
-        let session = self.sessions.find(client_id).await.map_err(|_| UNAVAILABLE)?;
+        let session = self.registry.session(client_id);
         let session = session.filter(|session| session.epoch() == epoch).ok_or(ControlError::NoSession)?;
-        let removed = match self.connection_with_epoch(client_id, epoch) {
-            Ok(connection) => self.sessions.unsubscribe(&connection, filter, &[]),
-            // The session's connection is closing.
-            Err(_) if session.has_inbox() => return Err(UNAVAILABLE),
-            Err(_) => self.subscriptions.remove_if_offline(&session, filter),
-        };
+        // Without a connection, the session is about to end or to be detached from its inbox.
+        let connection = self.connection_with_epoch(client_id, epoch).map_err(|_| UNAVAILABLE)?;
+        let removed = self.sessions.unsubscribe(&connection, filter, &[]);
         self.limits.update_subscription_gauge();
         if removed && let Some(link) = &session.inbox {
             // Propose an empty operation and wait for it. Its success shows that the preceding unsubscribe is
@@ -87,16 +83,16 @@ impl LocalAdmin {
 
     /// Ends the local session and closes its connection if its epoch is at most `up_to`. Returns true if there was such
     /// a session.
-    pub(super) async fn end_local_session(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
-        let session: Option<Arc<ClientSession>> = self.sessions.find(client_id).await.map_err(|_| UNAVAILABLE)?;
-        let Some(session) = session.filter(|session| session.epoch() <= up_to) else { return Ok(false) };
+    pub(super) fn end_local_session(&self, client_id: &ClientId, up_to: Epoch) -> bool {
+        let session = self.registry.session(client_id);
+        let Some(session) = session.filter(|session| session.epoch() <= up_to) else { return false };
         // The claim has already ended in the log, but the feed may not have delivered that yet.
         let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch <= up_to);
         if let Some(connection) = connection {
             connection.request_close(CloseReason::Kick);
         }
         self.sessions.end(&session);
-        Ok(true)
+        true
     }
 
     /// Explains the suspensions of a session that exists only in its inbox.
@@ -107,14 +103,14 @@ impl LocalAdmin {
         Ok(self.explain(&view.client_id, SessionIdentity::from_bytes(&view.username, &view.identity), suspended))
     }
 
-    pub(super) async fn local_suspensions(&self, client_id: &ClientId) -> Result<Reasons, ControlError> {
-        let Some(session) = self.sessions.find(client_id).await.map_err(|_| UNAVAILABLE)? else {
+    pub(super) fn local_suspensions(&self, client_id: &ClientId) -> Reasons {
+        let Some(session) = self.registry.session(client_id) else {
             // The client has just disconnected.
-            return Ok(Reasons::new());
+            return Reasons::new();
         };
         let states = self.subscriptions.states(&session);
         let suspended = states.iter().filter(|(_, is_suspended)| *is_suspended).map(|(one, _)| one);
-        Ok(self.explain(client_id, session.identity(), suspended))
+        self.explain(client_id, session.identity(), suspended)
     }
 
     fn explain<'a>(
@@ -145,9 +141,7 @@ impl From<Result<bool, ControlError>> for SessionChangeResult {
             Err(ControlError::NotSubscribed) => SessionChangeResult::NotSubscribed,
             Err(ControlError::NotAuthorized) => SessionChangeResult::NotAuthorized,
             Err(ControlError::LimitReached) => SessionChangeResult::LimitReached,
-            Err(ControlError::LookupFailed(_) | ControlError::ConditionsUnavailable) => {
-                SessionChangeResult::Unavailable { may_have_happened: false }
-            }
+            Err(ControlError::LookupFailed(_)) => SessionChangeResult::Unavailable { may_have_happened: false },
             Err(ControlError::Unavailable { may_have_happened }) => {
                 SessionChangeResult::Unavailable { may_have_happened }
             }

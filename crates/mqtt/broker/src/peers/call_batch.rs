@@ -65,13 +65,6 @@ impl CallItem {
         matches!(self, CallItem::Start { .. })
     }
 
-    /// Returns true if this starts a call whose reply does not carry the call's hexadecimal id.
-    pub(crate) fn needs_id_formats(&self) -> bool {
-        let CallItem::Start { call, .. } = self else { return false };
-        let properties = &call.message.properties;
-        properties.response_topic.is_some() && properties.correlation_data != Some(call.id.to_string().into_bytes())
-    }
-
     pub(crate) fn bytes(&self) -> usize {
         let (message, id_bytes) = match self {
             CallItem::Start { call, .. } => (&call.message, call.client_id.as_str().len()),

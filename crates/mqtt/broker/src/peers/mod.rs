@@ -55,10 +55,6 @@ pub(crate) struct PeerClient {
 }
 
 impl PeerClient {
-    pub(crate) fn has_peers(&self) -> bool {
-        self.links.as_ref().is_some_and(|links| !links.live_peers().is_empty())
-    }
-
     /// Sends the request to all other nodes. The reply is `None` for a node that failed or timed out.
     pub(crate) async fn request_all(&self, request: &PeerRequest) -> Vec<(NodeId, Option<PeerReply>)> {
         let Some(links) = self.links.as_ref() else { return Vec::new() };

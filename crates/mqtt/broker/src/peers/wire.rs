@@ -1,11 +1,11 @@
 //! The wire format of requests and replies between brokers: one version byte, followed by postcard.
 
-use crate::{client_session::compat::ExportedSession, peers::call_batch::CallBatch};
+use crate::peers::call_batch::CallBatch;
 use bytes::Bytes;
 use rollcall_cluster::{ProposedPolicies, RevocationList};
 use rollcall_contracts::{
     ClientLoss, ConnectionRecord, ConnectionTraffic, DelayedSubscriber, LoginSelector, PacketFilter, PolicyImpact,
-    RefreshProgress, Refusal, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
+    RefreshProgress, RefusalQuery, RefusalRecord, RoutingCounts, TopicCounts, TracedPacket,
 };
 use rollcall_inbox::{Audience, ClientBacklog, CongestedTopic, CongestionQuery, FoundSubscription, SubscriptionSearch};
 use rollcall_presence::ReplacedClaim;
@@ -25,9 +25,6 @@ pub(crate) fn parse_client_id(client_id: &str) -> Result<ClientId, String> {
 /// The format version that this release writes. Other versions are rejected.
 const VERSION: u8 = 1;
 
-/// Maximum size of a reply that contains a session. It is well below the size limit for calls between nodes.
-pub(crate) const SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
-
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// Variants are encoded by position, so unused positions stay reserved.
@@ -37,11 +34,7 @@ pub enum PeerRequest {
         to: NodeId,
     },
     Reserved2,
-    /// Ends the session, because its client made a clean start on another node.
-    DiscardSession {
-        client_id: String,
-        epoch: Epoch,
-    },
+    Reserved3,
     /// Returns the epoch and subscriptions of the client's session. Read-only.
     GetSession {
         client_id: String,
@@ -70,27 +63,10 @@ pub enum PeerRequest {
         limit: u32,
         with_members: bool,
     },
-    /// Looks up the client's session for a handover, and closes its connection if it has one.
-    LocateSession(LocateSessionRequest),
-    /// Exports the session whose last connection had this epoch, so that the claim `to` can resume it on another node.
-    /// The recipient first waits, with a timeout, until it has delivered the client events up to the given feed
-    /// positions. It keeps the session until the handover is confirmed.
-    ExportSession {
-        client_id: String,
-        epoch: Epoch,
-        to: Epoch,
-        events: Vec<(PartitionId, FeedPosition)>,
-    },
-    /// Confirms that the sender has imported the session under the claim `to`.
-    ConfirmHandover {
-        client_id: String,
-        to: Epoch,
-    },
-    /// Lists recently rejected connections whose client id, user name or address contains the text. Read-only.
-    ListRefusals {
-        text: String,
-        limit: u32,
-    },
+    Reserved9,
+    Reserved10,
+    Reserved11,
+    Reserved12,
     /// Waits until the messages that the node has accepted so far are in their inbox groups.
     FlushInboxWrites,
     /// Lists what happened to a message on its way to one client, or to all. Read-only.
@@ -98,7 +74,7 @@ pub enum PeerRequest {
         id: MessageId,
         client_id: Option<ClientId>,
     },
-    /// Like `ListRefusals`, with all fields of each record. Read-only.
+    /// Lists recently rejected connections that match the query. Read-only.
     SearchRefusals(RefusalQuery),
     /// Lists the client's open and recently closed connections. Read-only.
     ListConnections(ClientId),
@@ -128,8 +104,7 @@ pub enum PeerRequest {
     ListSuspensions(ClientId),
     /// Counts the node's clients that other policies would affect. Read-only.
     PolicyImpact(ProposedPolicies),
-    /// Returns a client of the node that is consuming but has a congested queue. Read-only.
-    FindSlowSubscriber(Audience),
+    Reserved23,
     /// Returns the backlogs of the node's congested subscribers and of the listed clients. Read-only.
     ListBacklogs(Audience),
     /// Returns whether the node has an idle recipient of a topic that these filters match. Read-only.
@@ -170,17 +145,17 @@ pub enum PeerRequest {
     GetTraffic(ClientId),
     /// Starts, cancels and completes device calls. The reply is the node's incarnation and clock.
     Calls(CallBatch),
-    /// Settles which replica dispatches due wills to the shared subscriptions. Needs format 8.
+    /// Settles which replica dispatches due wills to the shared subscriptions.
     StandbyWills(PartitionId, Box<StandbyRequest>),
-    /// Starts the refresh unless the node knows it, and returns its progress. Needs format 8.
+    /// Starts the refresh unless the node knows it, and returns its progress.
     RefreshLogins(Box<RefreshRequest>),
-    /// Returns the topics for which a republish sink must wait. Read-only. Needs format 8.
+    /// Returns the topics for which a republish sink must wait. Read-only.
     ListCongestedTopics(CongestionQuery),
     /// Lists the client's entries in the node's ledger of losses. Read-only.
     ListLosses(ClientId),
     /// Waits until the node has read the wills up to these positions, and has committed its retained messages so far.
     FlushRetained(BTreeMap<PartitionId, FeedPosition>),
-    /// Counts the node's connections that the list would close, as a `PolicyImpact`. Read-only. Needs format 9.
+    /// Counts the node's connections that the list would close, as a `PolicyImpact`. Read-only.
     RevocationImpact(Box<RevocationList>),
     /// The sender is about to route retained messages that it has not committed yet.
     RetainedStalled(NodeId),
@@ -231,19 +206,6 @@ pub struct RefreshRequest {
     pub(crate) nodes: Vec<NodeId>,
 }
 
-/// Identifies the session to locate for a handover.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct LocateSessionRequest {
-    pub(crate) client_id: String,
-    pub(crate) username: String,
-    /// The partition whose feed contains the client's claims.
-    pub(crate) partition: PartitionId,
-    /// The last recorded claim before the new one.
-    pub(crate) previous_epoch: Epoch,
-    /// The new claim that needs the session.
-    pub(crate) new_epoch: Epoch,
-}
-
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PeerReply {
     /// The session does not exist on this node.
@@ -251,7 +213,7 @@ pub enum PeerReply {
     Reserved1,
     Flushed,
     Reserved3,
-    /// The node cannot determine or export the session's state right now.
+    /// The node cannot determine the session's state right now.
     Unavailable,
     /// The client's session, with the epoch of its last connection.
     Session {
@@ -264,10 +226,8 @@ pub enum PeerReply {
         interests: Vec<LocalInterest>,
         has_more: bool,
     },
-    /// The exported session, which stays on the replying node until the handover is confirmed.
-    Exported(Box<ExportedSession>),
-    /// Rejected connections, newest first.
-    Refusals(Vec<Refusal>),
+    Reserved8,
+    Reserved9,
     Trace(NodeTrace),
     RefusalRecords(Vec<RefusalRecord>),
     Connections(Vec<ConnectionRecord>),
@@ -363,59 +323,13 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     }
 }
 
-/// Encodes the reply for an exported session, truncated to [`SESSION_BYTES_MAX`]. In-flight messages have priority,
-/// then the oldest queued ones, so no message overtakes a dropped one. Also returns the number of messages dropped.
-pub(crate) fn encode_session(mut copied: ExportedSession) -> Result<(Bytes, usize), String> {
-    let mut left_out = 0;
-    loop {
-        let reply = encode(&PeerReply::Exported(Box::new(copied.clone())))?;
-        if reply.len() <= SESSION_BYTES_MAX {
-            return Ok((reply, left_out));
-        }
-        let state = &mut copied.state;
-        let fitting = |count: usize| (count * (SESSION_BYTES_MAX / 1024) / (reply.len() / 1024)).min(count - 1);
-        let (queued, in_flight) = (state.queue.len(), state.in_flight.len());
-        match (queued, in_flight) {
-            (0, 0) => {
-                return Err("the session is too large to move to another node, even without its messages".to_owned());
-            }
-            (0, _) => state.in_flight.truncate(fitting(in_flight)),
-            _ => state.queue.truncate(fitting(queued)),
-        }
-        left_out += queued + in_flight - state.queue.len() - state.in_flight.len();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use rollcall_session::{DeliveryMetadata, SessionMessageMetadata, SessionState, StoredDelivery, StoredInFlight};
-    use rollcall_types::{LogIndex, Message, MessageProperties, QoS};
+    use rollcall_types::QoS;
     use std::num::NonZeroU32;
-
-    fn message(bytes: usize) -> StoredDelivery {
-        let message = Message {
-            topic: "t".to_owned(),
-            payload: vec![7; bytes],
-            qos: QoS::AtLeastOnce,
-            retain: false,
-            properties: MessageProperties::default(),
-        };
-        StoredDelivery {
-            message: Arc::new(message),
-            qos: QoS::AtLeastOnce,
-            retain: false,
-            subscription_ids: Vec::new(),
-            expires_in_ms: Some(300),
-        }
-    }
-
-    fn state(queue: Vec<StoredDelivery>) -> SessionState {
-        let in_flight = vec![StoredInFlight { sequence: 4, delivery: None }];
-        SessionState { expiry_s: 60, queue, in_flight, next_sequence: 5, received: Vec::new() }
-    }
 
     /// Nodes of two releases speak with each other.
     #[test]
@@ -429,17 +343,8 @@ mod tests {
             condition: None,
         };
         let client_id = || "c".to_owned();
-        let sought = LocateSessionRequest {
-            client_id: client_id(),
-            username: "u".to_owned(),
-            partition: PartitionId(300),
-            previous_epoch: Epoch(1),
-            new_epoch: Epoch(2),
-        };
-        let place = FeedPosition { index: LogIndex(4), ordinal: 5 };
-        let requests: [(PeerRequest, &[u8]); 11] = [
+        let requests: [(PeerRequest, &[u8]); 7] = [
             (PeerRequest::Flush { to: NodeId(3) }, &[1, 1, 3]),
-            (PeerRequest::DiscardSession { client_id: "c".to_owned(), epoch: Epoch(1) }, &[1, 3, 1, b'c', 1]),
             (PeerRequest::GetSession { client_id: client_id() }, &[1, 4, 1, b'c']),
             (
                 PeerRequest::Subscribe { client_id: client_id(), epoch: Epoch(1), subscription: wanted() },
@@ -459,18 +364,7 @@ mod tests {
                 },
                 &[1, 8, 1, b'c', 0, 172, 2, 1],
             ),
-            (PeerRequest::LocateSession(sought), &[1, 9, 1, b'c', 1, b'u', 172, 2, 1, 2]),
-            (
-                PeerRequest::ExportSession {
-                    client_id: client_id(),
-                    epoch: Epoch(1),
-                    to: Epoch(2),
-                    events: vec![(PartitionId(3), place)],
-                },
-                &[1, 10, 1, b'c', 1, 2, 1, 3, 4, 5],
-            ),
-            (PeerRequest::ConfirmHandover { client_id: client_id(), to: Epoch(2) }, &[1, 11, 1, b'c', 2]),
-            (PeerRequest::ListRefusals { text: client_id(), limit: 300 }, &[1, 12, 1, b'c', 172, 2]),
+            (PeerRequest::FlushInboxWrites, &[1, 13]),
         ];
         for (request, bytes) in requests {
             assert_eq!(encode(&request).unwrap(), bytes);
@@ -486,28 +380,11 @@ mod tests {
         };
         let member = LocalMember { client_id: ClientId::new("c").unwrap(), connected: true, lag: 300 };
         let interest = LocalInterest { filter: "f".to_owned(), subscriptions: 1, members: vec![member] };
-        let refusal = Refusal {
-            at_ms: 300,
-            times: 3,
-            address: "a".to_owned(),
-            client_id: Some(client_id()),
-            username: None,
-            cause: "k".to_owned(),
-            why: "w".to_owned(),
-        };
-        let mark = DeliveryMetadata { id: 300, group: Some("g".into()) };
-        let marks = SessionMessageMetadata { queue: vec![mark], in_flight: vec![DeliveryMetadata::default()] };
-        let replies: [(PeerReply, &[u8]); 16] = [
+        let replies: [(PeerReply, &[u8]); 14] = [
             (PeerReply::None, &[1, 0]),
             (PeerReply::Session { epoch: Epoch(1), subscriptions: vec![found] }, &[1, 5, 1, 1, 1, b'f', 2, 1, 0, 1, 9]),
             (PeerReply::Flushed, &[1, 2]),
-            (
-                PeerReply::Exported(Box::new(ExportedSession {
-                    state: state(vec![message(1)]),
-                    metadata: SessionMessageMetadata::default(),
-                })),
-                &[1, 8, 60, 1, 1, b't', 1, 7, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 1, 172, 2, 1, 4, 0, 5, 0, 0, 0],
-            ),
+            (PeerReply::RefusalRecords(Vec::new()), &[1, 11, 0]),
             (PeerReply::Unavailable, &[1, 4]),
             (
                 PeerReply::Session { epoch: Epoch(300), subscriptions: vec![wanted()] },
@@ -524,11 +401,6 @@ mod tests {
                 PeerReply::Interests { interests: vec![interest], has_more: true },
                 &[1, 7, 1, 1, b'f', 1, 1, 1, b'c', 1, 172, 2, 1],
             ),
-            (
-                PeerReply::Exported(Box::new(ExportedSession { state: state(Vec::new()), metadata: marks })),
-                &[1, 8, 60, 0, 1, 4, 0, 5, 0, 1, 172, 2, 1, 1, b'g', 1, 0, 0],
-            ),
-            (PeerReply::Refusals(vec![refusal]), &[1, 9, 1, 172, 2, 3, 1, b'a', 1, 1, b'c', 0, 1, b'k', 1, b'w']),
         ];
         for (reply, bytes) in replies {
             assert_eq!(encode(&reply).unwrap(), bytes);
@@ -543,8 +415,7 @@ mod tests {
         let client = || ClientId::new("c").unwrap();
         let audience = || Audience { topics: vec!["t".to_owned()], clients: vec![client()], stalled_after_ms: 300 };
         let find_idle = PeerRequest::FindIdleSubscriber { filters: vec!["f".to_owned()], except: vec![client()] };
-        let requests: [(PeerRequest, &[u8]); 4] = [
-            (PeerRequest::FindSlowSubscriber(audience()), &[1, 23, 1, 1, b't', 1, 1, b'c', 172, 2]),
+        let requests: [(PeerRequest, &[u8]); 3] = [
             (PeerRequest::ListBacklogs(audience()), &[1, 24, 1, 1, b't', 1, 1, b'c', 172, 2]),
             (find_idle, &[1, 25, 1, 1, b'f', 1, 1, b'c']),
             (PeerRequest::FindFullSubscriber(vec![client()]), &[1, 26, 1, 1, b'c']),
@@ -565,16 +436,5 @@ mod tests {
             assert_eq!(encode(&reply).unwrap(), bytes);
             assert_eq!(decode::<PeerReply>(bytes).unwrap(), reply);
         }
-    }
-
-    #[test]
-    fn a_session_that_is_too_large_loses_its_newest_messages() {
-        let large = state(vec![message(1024 * 1024); 20]);
-        let copied = ExportedSession { state: large.clone(), metadata: SessionMessageMetadata::default() };
-        let (bytes, left_out) = encode_session(copied).unwrap();
-        assert!(bytes.len() <= SESSION_BYTES_MAX && (1..10).contains(&left_out), "{left_out}");
-        let PeerReply::Exported(moved) = decode(&bytes).unwrap() else { panic!("no session") };
-        assert_eq!(moved.state.queue[..], large.queue[..20 - left_out]);
-        assert_eq!(moved.state.in_flight, large.in_flight);
     }
 }

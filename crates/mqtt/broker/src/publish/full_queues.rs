@@ -11,7 +11,7 @@ use crate::{
 use futures_util::future::join_all;
 use rollcall_contracts::{InboxLog, MessageFields, NodeDelivery, PeerPublisher};
 use rollcall_inbox::{FillLevel, FillQuery, FillTarget, InboxQueryResponse, Query, counted_bytes};
-use rollcall_types::{ClientId, Destination, InboxGroup, Message, QoS, formats};
+use rollcall_types::{ClientId, Destination, InboxGroup, Message, QoS};
 use std::sync::Arc;
 
 /// Checks whether a message fits into the queues of all its subscribers.
@@ -48,7 +48,7 @@ impl QueueCheck {
         }) {
             return Some(true);
         }
-        let Some(log) = self.inboxes.bootstrapped_log().filter(|log| log.supports(formats::QUEUE_POLICIES)) else {
+        let Some(log) = self.inboxes.log() else {
             return Some(false);
         };
         if let Some(routes_known) = self.peers.inbox_routes_pending() {

@@ -13,7 +13,7 @@ use crate::{
     },
     inboxes::{Inboxes, pending_writes::PendingWrite},
     metrics::{DropReason, Metrics},
-    publish::{compat, origin::Origin},
+    publish::origin::Origin,
     resources::Resources,
 };
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -24,7 +24,7 @@ use rollcall_export::{
 };
 use rollcall_inbox::{Operation, Outcome, Publish, Recipients};
 use rollcall_session::{CloseReason, PublishOutcome};
-use rollcall_types::{Destination, InboxGroup, Message, formats};
+use rollcall_types::{Destination, InboxGroup, Message};
 use smallvec::SmallVec;
 use std::{num::NonZeroU16, sync::Arc};
 use tokio::time::{Instant, sleep_until};
@@ -140,10 +140,7 @@ impl InboxWriter {
         let probed: Vec<_> =
             others_here.filter(|other| other.probe.should_probe(message.payload.len(), now)).cloned().collect();
         let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, other_groups };
-        let split = exports.and_then(|planned| match link.group.log.supports(formats::EXPORT_RECEIPTS) {
-            true => self.exporter.split_for_receipts(planned, accept.bytes()),
-            false => self.exporter.split(planned),
-        });
+        let split = exports.and_then(|planned| self.exporter.split_for_receipts(planned, accept.bytes()));
         // Records that cannot be atomic with the packet identifier are stored before it.
         let (direct, receipts) = match &split {
             Some((_, others)) => {
@@ -162,12 +159,10 @@ impl InboxWriter {
             }
             None => (direct, None),
         };
-        let (accept, direct) = match split.as_ref().map(|(own, _)| own).or(exports) {
-            Some(planned) if planned.fits_with(accept.bytes()) => {
-                (self.exporter.operation(planned, None, Some(accept)), direct)
-            }
-            Some(planned) => (accept, compat::store_separately(&self.exporter, &from, planned, direct)),
-            None => (accept, direct),
+        let accept = match split.as_ref().map(|(own, _)| own).or(exports) {
+            Some(planned) if planned.fits_with(accept.bytes()) => self.exporter.operation(planned, None, Some(accept)),
+            // If the message alone fills the proposal, all its records were stored above.
+            _ => accept,
         };
         let mut proposed = self.propose_in_order(link, accept, direct, pending);
         if let Some((receipts, groups)) = receipts {

@@ -11,7 +11,6 @@
 //!
 //! A step that need not wait calls the next one directly, so the usual publish creates no future.
 
-mod compat;
 pub(crate) mod export;
 pub(crate) mod full_queues;
 pub(crate) mod http;

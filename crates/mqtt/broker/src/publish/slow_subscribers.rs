@@ -19,7 +19,7 @@ use futures_util::future::{join, join_all};
 use rollcall_contracts::{InboxLog, LeaseGate};
 use rollcall_inbox::{Audience, ClientBacklog, CongestedTopic, CongestionQuery, InboxQueryResponse, Query};
 use rollcall_session::QueueMemory;
-use rollcall_types::{ClientId, InboxGroup, QueuePolicy, formats};
+use rollcall_types::{ClientId, InboxGroup, QueuePolicy};
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
@@ -68,11 +68,6 @@ impl SlowSubscribers {
         }
     }
 
-    /// Answers the sources of release 0.4.0. Later ones only request backlogs.
-    pub(crate) fn find_local(&self, audience: &Audience) -> Option<ClientId> {
-        self.local_backlogs(audience).into_iter().find(|one| one.is_congested).map(|one| one.client_id)
-    }
-
     /// Returns the topics that have a congested recipient, unless its queue can still grow. The flag is false if a
     /// node or an inbox group has not responded.
     pub async fn congested_topics(&self, topics: Vec<String>) -> (Vec<CongestedTopic>, bool) {
@@ -90,7 +85,7 @@ impl SlowSubscribers {
         let mut all = self.local_congested_topics(&query);
         let stored = self.query_inboxes(Query::CongestedTopics(Box::new(query.clone())));
         let (stored, remote) = join(stored, self.query_peers(PeerRequest::ListCongestedTopics(query))).await;
-        let is_complete = stored.len() >= self.inboxes.bootstrapped_log().map_or(0, |log| log.groups().len())
+        let is_complete = stored.len() >= self.inboxes.log().map_or(0, |log| log.groups().len())
             && remote.len() >= self.peer_client.links.as_ref().map_or(0, |links| links.live_peers().len());
         for response in stored {
             if let InboxQueryResponse::CongestedTopics(found) = response {
@@ -260,7 +255,7 @@ impl SlowSubscribers {
     }
 
     async fn query_inboxes(&self, query: Query) -> Vec<InboxQueryResponse> {
-        let Some(log) = self.inboxes.bootstrapped_log() else { return Vec::new() };
+        let Some(log) = self.inboxes.log() else { return Vec::new() };
         let queries: Vec<_> = log.groups().into_iter().map(|group| query_group(log.as_ref(), group, &query)).collect();
         join_all(queries).await.into_iter().flatten().collect()
     }
@@ -268,9 +263,7 @@ impl SlowSubscribers {
 
 async fn query_group(log: &dyn InboxLog, group: InboxGroup, query: &Query) -> Option<InboxQueryResponse> {
     match log.query_local(group, query) {
-        None if log.supports(formats::BACKLOG_QUERIES) => {
-            Some(timeout(QUERY_TIMEOUT, log.query(group, query.clone())).await.ok()?.ok()?.1)
-        }
+        None => Some(timeout(QUERY_TIMEOUT, log.query(group, query.clone())).await.ok()?.ok()?.1),
         local => local,
     }
 }

@@ -29,7 +29,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    InboxLog, LeaseGate, LossReason, RetainError, RetainedCommit, RetainedPosition, RetainedPublisher, RetainedStore,
+    LeaseGate, LossReason, RetainError, RetainedCommit, RetainedPosition, RetainedPublisher, RetainedStore,
     WritePosition,
 };
 use rollcall_session::{PublishOutcome, RequestedSubscription};
@@ -69,7 +69,6 @@ impl Retained {
         delivery: &Arc<LocalDelivery>,
         system_topics: &Arc<SystemTopics>,
         retained_store: Option<Arc<dyn RetainedStore>>,
-        inbox_log: Option<Arc<dyn InboxLog>>,
     ) -> Arc<Self> {
         let (command_sender, waiting) = mpsc::channel(REQUESTS_MAX);
         Arc::new(Retained {
@@ -81,7 +80,7 @@ impl Retained {
             delivery: delivery.clone(),
             system_topics: system_topics.clone(),
             store: retained_store,
-            peer_flush: PeerFlush::new(resources, inbox_log),
+            peer_flush: PeerFlush::new(resources),
             in_flight: InFlight::new(resources.peer_client.clone()),
             late_commits: TaskTracker::new(),
             permits: Arc::new(Semaphore::new(REQUESTS_MAX)),

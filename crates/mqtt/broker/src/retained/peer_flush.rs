@@ -14,8 +14,8 @@ use crate::{
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_contracts::{InboxLog, PresenceStore, SessionLinks};
-use rollcall_types::{FeedPosition, NodeId, PartitionId, formats};
+use rollcall_contracts::{PresenceStore, SessionLinks};
+use rollcall_types::{FeedPosition, NodeId, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -45,7 +45,6 @@ struct Unconfirmed {
 pub(crate) struct PeerFlush {
     peers: PeerClient,
     store: Arc<dyn PresenceStore>,
-    log: Option<Arc<dyn InboxLog>>,
     pub(crate) queued_wills: QueuedWills,
     rounds: Rounds<()>,
     pub(crate) stall_reports: Rounds<()>,
@@ -56,11 +55,10 @@ pub(crate) struct PeerFlush {
 }
 
 impl PeerFlush {
-    pub(super) fn new(resources: &Resources, log: Option<Arc<dyn InboxLog>>) -> Self {
+    pub(super) fn new(resources: &Resources) -> Self {
         PeerFlush {
             peers: resources.peer_client.clone(),
             store: resources.store.clone(),
-            log,
             queued_wills: QueuedWills::default(),
             rounds: Rounds::default(),
             stall_reports: Rounds::default(),
@@ -147,8 +145,7 @@ impl PeerFlush {
                     PeerCallResult::Replied(_) | PeerCallResult::NoReply => nodes.extend([node]),
                 }
             }
-            let leaders_confirm = self.log.as_ref().is_some_and(|log| log.supports(formats::RETAINED_WILL_FLUSHES));
-            wills.retain(|partition, _| leaders_confirm && !self.queued_wills.is_complete(*partition));
+            wills.retain(|partition, _| !self.queued_wills.is_complete(*partition));
             nodes.extend(replicas(&wills));
             if nodes.is_empty() {
                 return;

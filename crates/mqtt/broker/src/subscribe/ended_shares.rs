@@ -10,7 +10,7 @@ use crate::{
 use futures_util::future::{OptionFuture, join_all};
 use rollcall_contracts::{Admission, InboxLog, PeerPublisher, PresenceStore};
 use rollcall_inbox::{InboxQueryResponse, Query, Reader};
-use rollcall_types::{ClientId, InboxGroup, LogIndex, formats};
+use rollcall_types::{ClientId, InboxGroup, LogIndex};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -63,7 +63,7 @@ impl ShareCleanup {
     }
 
     async fn clean_up(&self, username: &str, filter: &Arc<str>) {
-        let Some(log) = self.inboxes.bootstrapped_log().map(Arc::as_ref) else { return };
+        let Some(log) = self.inboxes.log().map(Arc::as_ref) else { return };
         if self.admission.last_deletion(username).is_some() {
             let purge = |group| retry(move || self.delete_members_of_deleted_users(log, group, filter));
             join_all(log.groups().into_iter().map(purge)).await;
@@ -122,13 +122,10 @@ impl ShareCleanup {
             return;
         }
         // A suspended member has no route, but the subscription has not ended.
-        if log.supports(formats::SUSPENDED_SUBSCRIPTIONS) {
-            let queries: Vec<_> =
-                groups.iter().map(|group| log.query(*group, Query::HasMembers(filter.clone()))).collect();
-            let responses = join_all(queries).await;
-            if responses.iter().any(|response| matches!(response, Ok((_, InboxQueryResponse::HasMembers(true))))) {
-                return;
-            }
+        let queries: Vec<_> = groups.iter().map(|group| log.query(*group, Query::HasMembers(filter.clone()))).collect();
+        let responses = join_all(queries).await;
+        if responses.iter().any(|response| matches!(response, Ok((_, InboxQueryResponse::HasMembers(true))))) {
+            return;
         }
         let dropped = retry(|| async { parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
         let owned = async {

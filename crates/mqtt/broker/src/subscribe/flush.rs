@@ -14,7 +14,7 @@ use crate::{
 use futures_util::future::join_all;
 use rollcall_contracts::{InboxError, InboxLog, SessionLinks};
 use rollcall_inbox::{InboxQueryResponse, Query, Reader};
-use rollcall_types::{InboxGroup, NodeId, formats};
+use rollcall_types::{InboxGroup, NodeId};
 use std::{ops::Range, time::Duration};
 use tokio::{sync::Semaphore, time::sleep};
 
@@ -43,7 +43,7 @@ impl Flusher<'_> {
             sleep(RETRY_DELAY).await;
         }
         tokio::join!(self.inboxes.flush_writes(), self.flush_peers(|_| PeerRequest::FlushInboxWrites));
-        let Some(log) = self.inboxes.bootstrapped_log().filter(|log| log.supports(formats::RELAY_FLUSHES)) else {
+        let Some(log) = self.inboxes.log() else {
             return;
         };
         let log = log.as_ref();
@@ -59,14 +59,11 @@ impl Flusher<'_> {
     }
 
     async fn flush_peer(&self, links: &dyn SessionLinks, node: NodeId, request: &PeerRequest) {
-        let knows_request = self.inboxes.supports(formats::PATH_CHANGES);
         let confirmed = async {
             let mut request_timeout = FIRST_REQUEST_TIMEOUT;
             loop {
                 match call_peer(links, node, request, request_timeout).await {
                     PeerCallResult::Replied(PeerReply::Flushed) => break,
-                    // A node of an earlier release may not know the request.
-                    PeerCallResult::Refused if !knows_request => break,
                     _ => request_timeout = (request_timeout * 2).min(self.inboxes.change_timeout()),
                 }
                 sleep(RETRY_DELAY).await;

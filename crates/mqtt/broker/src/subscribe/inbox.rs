@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use rollcall_contracts::RoutePropagation;
 use rollcall_inbox::{RetainedOffset, Subscription};
 use rollcall_session::SubscribeResult;
-use rollcall_types::{QoS, formats, split_shared};
+use rollcall_types::{QoS, split_shared};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -29,9 +29,7 @@ impl SubscribeHandler {
         requests: &[SubscribeRequest],
     ) -> Option<BoxFuture<'static, bool>> {
         let (session, link) = (&connection.session, connection.session.inbox.as_ref()?);
-        if link.has_changed_subscriptions.load(Ordering::SeqCst)
-            || !link.group.log.supports(formats::STORED_SUBSCRIPTIONS)
-        {
+        if link.has_changed_subscriptions.load(Ordering::SeqCst) {
             return None;
         }
         let (mut repeated, mut copied_filters) = (Vec::new(), Vec::new());

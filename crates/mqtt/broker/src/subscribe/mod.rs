@@ -48,7 +48,7 @@ use rollcall_contracts::{
     Admission, CapacityLimit, LeaseGate, PresenceStore, RateLimitedPacket, RefusedAction, SubscriptionChange,
 };
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
-use rollcall_types::{Subscription, formats};
+use rollcall_types::Subscription;
 use std::{num::NonZeroU32, sync::Arc};
 use tokio_util::task::TaskTracker;
 
@@ -242,19 +242,16 @@ impl SubscribeHandler {
 
     /// Returns the result that rejects the condition, if any.
     fn check_condition(&self, text: &str) -> Option<SubscribeResult> {
-        if !self.inboxes.supports(formats::CONDITIONS) {
-            return Some(SubscribeResult::Refused(ReasonCode::ImplementationSpecificError));
-        }
         let error = *self.subscriptions.compile(text).parsed.as_ref().err()?;
         Some(SubscribeResult::InvalidCondition { position: error.position, problem: error.problem })
     }
 
-    /// Returns the shared subscriptions that the session is about to join, if the cluster supports parked messages.
+    /// Returns the shared subscriptions that the session is about to join.
     fn shares_to_join(&self, connection: &Connection, requests: &[SubscribeRequest]) -> Vec<Arc<str>> {
         let joined = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
             share_key_of(subscription).filter(|key| {
                 refusal.is_none()
-                    && self.inboxes.supports(formats::QUEUE_POLICIES)
+                    && self.inboxes.log().is_some()
                     && !self.subscriptions.is_member(&connection.session, key)
                     && self.refusal_code(connection, subscription).is_none()
             })

@@ -7,7 +7,7 @@ use crate::{
 };
 use rollcall_contracts::{CapacityLimit, ControlError};
 use rollcall_inbox::{InboxMaintenance, OfflineSubscribe, Outcome, RetainedOffset, SessionView};
-use rollcall_types::{QoS, Subscription, formats, split_shared};
+use rollcall_types::{QoS, Subscription, split_shared};
 use tokio::time::timeout;
 
 impl SubscribeHandler {
@@ -18,11 +18,7 @@ impl SubscribeHandler {
         session: &SessionView,
         subscription: &Subscription,
     ) -> Result<Option<bool>, ControlError> {
-        let log = self
-            .inboxes
-            .bootstrapped_log()
-            .filter(|log| log.supports(formats::OFFLINE_SUBSCRIBE))
-            .ok_or(ControlError::NotConnected)?;
+        let log = self.inboxes.log().ok_or(ControlError::NotConnected)?;
         let Subscription { filter, qos, condition, .. } = subscription;
         let is_allowed = SessionIdentity::from_bytes(&session.username, &session.identity).is_some_and(|identity| {
             self.admission.account_exists(&identity.account)

@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use rollcall_contracts::RoutePropagation;
 use rollcall_inbox::{Operation, Subscription};
 use rollcall_session::CloseReason;
-use rollcall_types::{QoS, formats, split_condition, split_shared};
+use rollcall_types::{QoS, split_condition, split_shared};
 use std::{collections::HashMap, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
@@ -51,7 +51,7 @@ impl SubscribeHandler {
         session: &Arc<ClientSession>,
         changes: impl Iterator<Item = Change<'a>>,
     ) -> Option<BoxFuture<'static, bool>> {
-        let link = session.inbox.as_deref().filter(|link| link.group.log.supports(formats::PATH_CHANGES))?;
+        let link = session.inbox.as_deref()?;
         let is_candidate = |(filter, new): &Change<'_>| match new.map(|new| new.qos) {
             Some(QoS::AtMostOnce) => split_shared(filter).is_none() && self.subscriptions.contains(session, filter),
             _ => session.may_overlap_qos_0(filter),

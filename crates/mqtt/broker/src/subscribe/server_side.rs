@@ -7,7 +7,7 @@ use crate::{
 };
 use rollcall_contracts::RetainedPosition;
 use rollcall_session::{RetainHandling, SubscribeResult};
-use rollcall_types::{Subscription, formats};
+use rollcall_types::Subscription;
 use std::sync::Arc;
 
 pub(crate) struct ServerSubscriber {
@@ -39,19 +39,13 @@ impl ServerSubscriber {
         results
     }
 
-    /// Adds denied subscriptions as suspended, so that they start once they are allowed. An inbox needs format 8 for that.
+    /// Adds denied subscriptions as suspended, so that they start once they are allowed.
     pub(crate) async fn subscribe_suspended(
         &self,
         connection: &Arc<Connection>,
         subscriptions: Vec<Subscription>,
     ) -> Vec<SubscribeResult> {
-        if subscriptions.is_empty()
-            || connection
-                .session
-                .inbox
-                .as_ref()
-                .is_some_and(|link| !link.group.log.supports(formats::SUSPENDED_SUBSCRIPTIONS))
-        {
+        if subscriptions.is_empty() {
             return Vec::new();
         }
         let retain_handling =

@@ -250,27 +250,6 @@ impl Subscriptions {
         }
     }
 
-    /// Returns the offline in-memory sessions that have at least one subscription.
-    pub(crate) fn offline_sessions(&self) -> Vec<Arc<ClientSession>> {
-        let inner = self.inner.read();
-        let own = inner.table.sessions().map(|subscriber| subscriber.0.clone());
-        let mut away: Vec<Arc<ClientSession>> = own.collect();
-        away.extend(inner.groups.all_members().map(|(_, member)| member.clone()));
-        away.extend(inner.suspended.sessions().cloned());
-        drop(inner);
-        away.retain(|session| !session.is_connected() && !session.has_inbox());
-        away.sort_unstable_by_key(|session| session.number);
-        away.dedup_by_key(|session| session.number);
-        away
-    }
-
-    /// Removes a subscription from an offline session. Returns false if the session is connected or has no such
-    /// subscription.
-    pub(crate) fn remove_if_offline(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
-        let mut inner = self.inner.write();
-        !session.is_connected() && self.remove_locked(&mut inner, session, filter).is_some()
-    }
-
     /// Returns true if the session is subscribed to exactly this filter, even if the subscription is suspended.
     pub(crate) fn contains(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
         let inner = self.inner.read();

@@ -35,7 +35,6 @@ impl Routes {
         match IdPattern::of(session.client_id.as_str(), filter) {
             None if filter.starts_with('$') => Some(BroadcastReason::SystemTopic),
             None => Some(BroadcastReason::NoClientId),
-            Some(_) if session.is_persistent_in_memory() => Some(BroadcastReason::InMemorySession),
             Some(_) if !session.revocations.are_known() => Some(BroadcastReason::Disabled),
             Some(_) if session.has_inbox() && self.queue_qos_0 => Some(BroadcastReason::QueueQos0),
             Some(_) if session.reads_from_inbox(options.qos) && options.condition.is_some() => {

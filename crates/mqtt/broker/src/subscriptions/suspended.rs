@@ -56,11 +56,11 @@ impl SuspendedSubscriptions {
 
 impl Subscriptions {
     /// Suspends the session's subscriptions that are not allowed and resumes the others, also in its inbox. Returns the
-    /// newly suspended ones. Does nothing unless the session is attached to `connection`, or is offline for `None`.
+    /// newly suspended ones. Does nothing unless the session is attached to `connection`.
     pub(crate) fn update_suspensions(
         &self,
         session: &Arc<ClientSession>,
-        connection: Option<u64>,
+        connection: u64,
         is_allowed: impl Fn(&Subscription) -> bool,
     ) -> Vec<Subscription> {
         // Policies are evaluated outside the write lock, which blocks all deliveries.
@@ -70,7 +70,7 @@ impl Subscriptions {
             return Vec::new();
         }
         let mut inner = self.inner.write();
-        if !connection.map_or_else(|| !session.is_connected(), |number| session.is_attached_to(number)) {
+        if !session.is_attached_to(connection) {
             return Vec::new();
         }
         let (mut change, mut suspended) = (SuspensionChange::default(), Vec::new());
@@ -134,10 +134,6 @@ impl Subscriptions {
 
     pub(crate) fn is_suspended(&self, session: &ClientSession, filter: &str) -> bool {
         self.inner.read().suspended.get(session, filter).is_some()
-    }
-
-    pub(crate) fn suspended_filters(&self, session: &ClientSession) -> Vec<String> {
-        self.inner.read().suspended.filters_of(session)
     }
 }
 

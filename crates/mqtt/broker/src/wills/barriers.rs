@@ -47,7 +47,7 @@ impl Wills {
     /// Sends a marker message to the nodes of a will's subscribers, and returns when no later message can overtake the
     /// will. The will must already be in its inboxes or, at QoS 0, queued for the other nodes.
     pub(super) async fn send_ordering_marker(&self, client_id: &ClientId, topic: &str, qos: QoS) {
-        if self.inboxes.bootstrapped_log().is_none()
+        if self.inboxes.log().is_none()
             || (qos > QoS::AtMostOnce
                 && self.peers.plan_event_fan_out(topic, client_id, &IgnoreConditions).inboxes.is_empty())
         {

@@ -68,7 +68,7 @@ impl InboxCatchUp {
 
     /// The caller sets the timeout.
     pub(super) async fn wait(&self, group: InboxGroup, filters: &[String]) {
-        let Some(log) = self.inboxes.bootstrapped_log() else { return };
+        let Some(log) = self.inboxes.log() else { return };
         let lookups = Arc::clone(self.lookups.lock().entry(group).or_default());
         let (Lookups { rounds, empty_in }, generation) = (&*lookups, self.generation.load(Ordering::SeqCst));
         if empty_in.load(Ordering::SeqCst) == generation {

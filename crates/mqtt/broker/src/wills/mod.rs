@@ -61,7 +61,7 @@ use rollcall_contracts::{
 use rollcall_inbox::{Publish, WILL_ID_TAG, counted_bytes, is_will_id};
 use rollcall_presence::FeedEntry;
 use rollcall_routing::{IgnoreConditions, hash_of_client};
-use rollcall_types::{ClientId, Destination, Epoch, Incarnation, Message, PartitionId, QoS, formats};
+use rollcall_types::{ClientId, Destination, Epoch, Incarnation, Message, PartitionId, QoS};
 use std::{
     collections::{BTreeSet, HashSet},
     sync::Arc,
@@ -200,7 +200,7 @@ impl Wills {
 
     /// Like [`Self::deliver_due_once`], but the partition's replicas agree on which of them dispatches a QoS 1 or 2
     /// will to shared subscriptions. `term` is set on the leader. Only the leader that `has_appended` a QoS 0 will
-    /// dispatches it, because its successor cannot know whether it did. Needs format 8.
+    /// dispatches it, because its successor cannot know whether it did.
     pub fn deliver_due_on_replica(
         self: &Arc<Self>,
         partition: PartitionId,
@@ -249,7 +249,7 @@ impl Wills {
     /// Returns the deduplication id of the entry's will. All nodes derive it without coordination.
     fn id_of(&self, partition: PartitionId, entry: &FeedEntry) -> u64 {
         let is_qos_2 = entry.transition.will().is_some_and(|will| will.message.qos == QoS::ExactlyOnce);
-        if is_qos_2 && self.inboxes.log.as_ref().is_some_and(|log| log.supports(formats::WILL_IDS)) {
+        if is_qos_2 {
             WILL_ID_TAG | (u64::from(partition.0) << EPOCH_BITS) | (entry.epoch.0 % (1_u64 << EPOCH_BITS))
         } else {
             untagged_id(&entry.client_id)

@@ -42,10 +42,8 @@ impl Wills {
     /// Adds the owner's identity to the will of an authorized CONNECT, so that the will can be checked again when it is
     /// due.
     pub(crate) fn attach_owner(&self, mut will: Will, client_id: &ClientId, account: &Account, source: IpAddr) -> Will {
-        if self.store.stores_will_owners() {
-            let owner = self.encode_owner(&will.message, client_id, account, source);
-            set_will_owner(&mut will, &owner);
-        }
+        let owner = self.encode_owner(&will.message, client_id, account, source);
+        set_will_owner(&mut will, &owner);
         will
     }
 
@@ -88,7 +86,7 @@ impl Wills {
         let owner = WillOwner {
             access_version: self.admission.access_version(),
             username: &identity.account.username,
-            identity: &identity.to_bytes(false),
+            identity: &identity.to_bytes(),
         };
         let mut bytes = postcard::to_extend(&owner, Vec::new()).unwrap_or_default();
         bytes.extend(is_revoked.then_some(REVOKED));

@@ -168,8 +168,8 @@ impl WillProgress {
         let confirms = |node| async move {
             match call_peer(links, node, request, FLUSH_TIMEOUT).await {
                 PeerCallResult::Replied(reply) => reply == PeerReply::Flushed,
-                // A node that is starting has no wills. An older release also refuses `FlushWill`, but may have some.
-                PeerCallResult::Refused => matches!(request, PeerRequest::FlushWills { .. }),
+                // A node that is starting has no wills.
+                PeerCallResult::Refused => true,
                 PeerCallResult::NoReply => !links.live_peers().contains(&node),
             }
         };

@@ -349,7 +349,7 @@ impl Wills {
 
     /// Call it after the other nodes have confirmed the will, because a SUBSCRIBE there may add a group until then.
     async fn wait_for_inboxes(&self, client_id: &ClientId, will: &DueWill, may_have_inbox: bool) {
-        let Some(log) = self.inboxes.bootstrapped_log().filter(|_| will.qos > QoS::AtMostOnce) else { return };
+        let Some(log) = self.inboxes.log().filter(|_| will.qos > QoS::AtMostOnce) else { return };
         self.in_flight.wait_for(client_id).await;
         // A node that has just started does not know yet which groups have subscribers.
         while let Some(known) = self.peers.inbox_routes_pending()

@@ -6,9 +6,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_broker::{
-    Broker, BrokerConfig, Extensions, HeldClaim, MemorySessions, PeerCallResult, PeerReply, PeerRequest,
-};
+use rollcall_broker::{Broker, BrokerConfig, Extensions, HeldClaim, PeerCallResult, PeerReply, PeerRequest};
 use rollcall_contracts::{
     Account, CallDenied, CallError, CallFailure, CallOutcome, DataPlane, DeviceCall, HttpPublisher, Role, SessionLinks,
 };
@@ -87,8 +85,7 @@ impl Nodes {
         let (outward, back) = (Link::new(1), Link::new(2));
         let extensions = |link: &Arc<Link>| Extensions { session_links: Some(link.clone()), ..Extensions::default() };
         let store = FakeStore::with_clients_on(NodeId(2));
-        let caller =
-            World::build(BrokerConfig::default(), store, Arc::new(MemorySessions::default()), extensions(&outward));
+        let caller = World::build(BrokerConfig::default(), store, extensions(&outward));
         let owner = World::with(extensions(&back));
         // The clocks of two nodes are unrelated.
         owner.lease.pass(3_600_000);

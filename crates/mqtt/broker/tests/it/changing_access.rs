@@ -1,9 +1,9 @@
 //! Users, policies and block rules change while clients are connected, or away.
 
-use crate::world::{World, deliveries, message_at, now, requested, topics};
+use crate::world::{World, message_at, now, requested, topics};
 use rollcall_cluster::{BlockKind, BlockRule};
 use rollcall_session::{CloseReason, ConnectRequest, PublishOutcome, ReasonCode, SubscribeResult};
-use rollcall_types::{DisconnectReason, Message, QoS, Will};
+use rollcall_types::{Message, QoS, Will};
 use std::sync::atomic::Ordering;
 
 fn forbid(world: &World, topic: &str) {
@@ -54,16 +54,10 @@ async fn a_client_that_loses_connect_permission_is_disconnected() {
 async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
     let world = World::default();
     let (held, writer) = (world.connect("a").await, world.connect("w").await);
-    let away = world.connect_for("b", true, 100).await;
-    world.subscribe_at(&away, "t", QoS::AtLeastOnce);
-    away.release(DisconnectReason::ConnectionLost);
-    world.connect_for("not subscribed", true, 100).await.release(DisconnectReason::ConnectionLost);
-    assert_eq!(world.broker.sessions.offline_count(), 2);
-    world.store.expects_offline_expiry.store(true, Ordering::SeqCst);
+    world.subscribe_at(&held, "t", QoS::AtLeastOnce);
     *world.admission.deleted.lock().unwrap() = Some("user0".to_owned());
     world.broker.access.recheck_all().await;
     assert_eq!(held.connection().close_reason(), Some(CloseReason::NotAuthorized));
-    assert_eq!(world.broker.sessions.offline_count(), 0);
     let mut freed: Vec<_> = world
         .store
         .session_expiries
@@ -73,40 +67,14 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
         .map(|(id, _, expiry_s)| (id.to_string(), *expiry_s))
         .collect();
     freed.sort();
-    assert_eq!(freed, ["a", "b", "not subscribed", "w"].map(|id| (id.to_owned(), 0)));
+    assert_eq!(freed, ["a", "w"].map(|id| (id.to_owned(), 0)));
     let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtMostOnce));
     assert_eq!(verdict, PublishOutcome::Accepted { matched: false });
 }
 
 #[tokio::test]
-async fn an_offline_session_is_suspended_and_checked_again_when_its_client_returns() {
-    let world = World::default();
-    let writer = world.connect("w").await;
-    let away = world.connect_for("a", true, 100).await;
-    for filter in ["t", "u", "v/+"] {
-        world.subscribe_at(&away, filter, QoS::AtLeastOnce);
-    }
-    away.release(DisconnectReason::ConnectionLost);
-    forbid(&world, "v/+");
-    world.broker.access.recheck_all().await;
-    for topic in ["t", "v/during"] {
-        world.publish(writer.connection(), &message_at(topic, QoS::AtLeastOnce));
-    }
-    // What nobody has looked at since is looked at when the client returns.
-    forbid(&world, "u");
-    let back = world.connect_for("a", false, 100).await;
-    assert!(back.session_present());
-    world.admission.forbid(None);
-    world.publish(writer.connection(), &message_at("u", QoS::AtLeastOnce));
-    world.publish(writer.connection(), &message_at("v/after", QoS::AtLeastOnce));
-    let got: Vec<String> = deliveries(back.connection()).iter().map(|one| one.message.topic.clone()).collect();
-    assert_eq!(got, ["t", "v/after"]);
-}
-
-#[tokio::test]
 async fn a_due_will_is_checked_again_unless_this_node_has_older_rules_or_it_has_no_owner() {
     let world = World::default();
-    world.store.stores_will_owners.store(true, Ordering::SeqCst);
     world.admission.version.store(5, Ordering::SeqCst);
     let given = Will { message: Message::clone(&message_at("t", QoS::AtLeastOnce)), delay_s: 0 };
     let request = ConnectRequest { will: Some(given.clone()), ..crate::world::request("a") };

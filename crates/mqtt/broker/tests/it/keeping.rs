@@ -1,76 +1,40 @@
-//! Sessions that outlive their connections on one node, and shared subscriptions.
+//! How sessions end with their connections, and what remains of them.
 
-use crate::world::{World, id, message_at, next, publishes, topics};
-use rollcall_broker::ConnectionCommand;
+use crate::{
+    messages::inbox_group::{node_with, node_with_sessions},
+    world::{World, id, message_at, next, topics},
+};
+use rollcall_broker::{BrokerConfig, ConnectionCommand};
 use rollcall_contracts::DeliveryTarget;
-use rollcall_session::{CloseReason, Outgoing, Packet};
-use rollcall_types::{DisconnectReason, Epoch, Incarnation, QoS};
-
-#[tokio::test]
-async fn an_offline_session_queues_messages_until_it_expires() {
-    let world = World::default();
-    let first = world.connect_for("a", true, 100).await;
-    world.subscribe_at(&first, "t", QoS::ExactlyOnce);
-    first.release(DisconnectReason::ConnectionLost);
-    assert_eq!(world.broker.sessions.online_count(), 0);
-    for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
-        world.broker.delivery.deliver_local(message_at("t", qos));
-    }
-    world.lease.pass(99_000);
-    world.broker.sessions.end_expired();
-    let second = world.connect_for("a", false, 100).await;
-    assert!(second.session_present());
-    let got: Vec<_> = publishes(second.connection()).iter().map(|publish| publish.delivery.qos).collect();
-    assert_eq!(got, [QoS::AtLeastOnce, QoS::ExactlyOnce], "QoS 0 is not kept");
-    assert_eq!(world.broker.sessions.offline_count(), 0, "it is held again");
-    second.release(DisconnectReason::Normal);
-    world.lease.pass(100_000);
-    // Whether the sweep came by or not.
-    let third = world.connect_for("a", false, 100).await;
-    assert!(!third.session_present());
-    third.release(DisconnectReason::Normal);
-    world.lease.pass(100_000);
-    world.broker.sessions.end_expired();
-    assert_eq!(world.broker.sessions.offline_count(), 0);
-}
-
-#[tokio::test]
-async fn a_session_does_not_outlive_the_term_that_served_it() {
-    let world = World::default();
-    let held = world.connect_for("a", true, 100).await;
-    world.subscribe_at(&held, "t", QoS::AtLeastOnce);
-    held.release(DisconnectReason::NodeLost);
-    world.lease.lose();
-    world.lease.begin_next();
-    let anew = world.connect_for("a", false, 100).await;
-    assert!(!anew.session_present(), "messages were acknowledged without it");
-    world.subscribe_at(&anew, "t", QoS::AtLeastOnce);
-    anew.release(DisconnectReason::ConnectionLost);
-    world.broker.sessions.end_from_earlier_terms(Incarnation(2)).await;
-    assert_eq!(world.broker.sessions.offline_count(), 1);
-    world.broker.sessions.end_from_earlier_terms(Incarnation(3)).await;
-    assert_eq!(world.broker.sessions.offline_count(), 0);
-}
+use rollcall_session::{Outgoing, Packet};
+use rollcall_types::{DisconnectReason, Epoch, QoS};
+use std::sync::Arc;
 
 #[tokio::test]
 async fn a_session_that_ended_leaves_no_subscription_behind() {
     let world = World::default();
     let writer = world.connect("w").await;
-    for (clean_start, expiry_s) in [(true, 0), (true, 1), (true, 100)] {
-        let held = world.connect_for("a", clean_start, expiry_s).await;
-        world.subscribe_at(&held, "t", QoS::AtLeastOnce);
-        world.subscribe_at(&held, "$share/g/t", QoS::AtLeastOnce);
-        held.release(DisconnectReason::ConnectionLost);
-        world.lease.pass(1000);
-        world.broker.sessions.end_expired();
-        let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtLeastOnce));
-        let kept = expiry_s == 100;
-        assert_eq!(verdict, rollcall_session::PublishOutcome::Accepted { matched: kept }, "{expiry_s}");
-    }
-    // A clean start discards the last one.
-    world.connect_for("a", true, 0).await.release(DisconnectReason::Normal);
+    let held = world.connect("a").await;
+    world.subscribe_at(&held, "t", QoS::AtLeastOnce);
+    world.subscribe_at(&held, "$share/g/t", QoS::AtLeastOnce);
+
+    held.release(DisconnectReason::ConnectionLost);
+
     let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtLeastOnce));
     assert_eq!(verdict, rollcall_session::PublishOutcome::Accepted { matched: false });
+}
+
+/// Release 0.1.0 kept sessions in memory, so its client records name a session that has no inbox.
+#[tokio::test]
+async fn a_client_record_of_the_first_release_gets_a_new_session_that_it_then_resumes() {
+    let (world, _tasks) = node_with(BrokerConfig::default(), &Arc::default()).await;
+    *world.store.session.lock().unwrap() = Some(Epoch(0));
+
+    let first = world.connect_for("a", false, 100).await;
+    assert!(!first.session_present());
+    first.release(DisconnectReason::Normal);
+
+    assert!(world.connect_for("a", false, 100).await.session_present());
 }
 
 #[tokio::test]
@@ -86,65 +50,10 @@ async fn b_051_a_session_of_expiry_zero_ends_at_a_takeover() {
     assert_eq!(world.broker.sessions.online_count(), 1);
 }
 
-#[tokio::test]
-async fn a_takeover_transfers_queued_and_in_flight_messages_in_either_close_order() {
-    for old_ends_first in [true, false] {
-        let world = World::default();
-        let old = world.connect_for("a", true, 100).await;
-        world.subscribe_at(&old, "t", QoS::AtLeastOnce);
-        world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
-        assert_eq!(publishes(old.connection()).len(), 1);
-        world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
-        let new = world.connect_for("a", false, 100).await;
-        assert!(new.session_present());
-        assert_eq!(next(old.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
-        let old_connection = old.connection().clone();
-        if old_ends_first {
-            old.release(DisconnectReason::Takeovered);
-        }
-        let dups: Vec<_> = publishes(new.connection()).iter().map(|publish| publish.dup).collect();
-        assert_eq!(dups, [true, false]);
-        assert!(old_connection.with_session(|session| session.is_none()), "the old one touches it no more");
-        new.release(DisconnectReason::ConnectionLost);
-        let again = world.connect_for("a", false, 100).await;
-        assert_eq!(publishes(again.connection()).len(), 2, "neither was acknowledged");
-    }
-}
-
-#[tokio::test]
-async fn a_session_is_out_of_date_once_its_client_was_on_another_node() {
-    let world = World::default();
-    let held = world.connect_for("a", true, 100).await;
-    held.release(DisconnectReason::ConnectionLost);
-    world.store.elsewhere.lock().unwrap().insert(id("a"), Epoch(1000));
-    assert!(!world.connect_for("a", false, 100).await.session_present());
-}
-
-#[tokio::test]
-async fn b_158_another_account_never_gets_a_session() {
-    let world = World::default();
-    world.connect_for("a", true, 100).await.release(DisconnectReason::Normal);
-    let other = |clean_start| rollcall_session::ConnectRequest {
-        username: Some("other".into()),
-        clean_start,
-        session_expiry_s: 100,
-        ..crate::world::request("a")
-    };
-    for clean_start in [false, true] {
-        let refused = world.broker.connector.connect(other(clean_start), crate::world::peer()).await.unwrap_err();
-        assert_eq!(refused, rollcall_session::ConnectRefusal::OtherAccount, "neither taken nor discarded");
-    }
-    assert!(world.connect_for("a", false, 100).await.session_present());
-    // Its time is over a while after its client left; then the id is free.
-    world.lease.pass(100_000);
-    let held = world.broker.connector.connect(other(true), crate::world::peer()).await.unwrap();
-    assert!(!held.session_present());
-}
-
 /// Or the client id would be kept for its account long after there was anything to guard.
 #[tokio::test]
 async fn a_changed_session_expiry_is_recorded_before_the_release() {
-    let world = World::default();
+    let (world, _tasks) = node_with_sessions().await;
     world.connect_for("kept", true, 100).await.release(DisconnectReason::Normal);
     world.connect_for("none", true, 0).await.release(DisconnectReason::Normal);
     assert!(world.store.session_expiries.lock().unwrap().is_empty(), "as claimed");
@@ -157,27 +66,6 @@ async fn a_changed_session_expiry_is_recorded_before_the_release() {
     });
     held.release(DisconnectReason::Normal);
     assert_eq!(*world.store.session_expiries.lock().unwrap(), [(id("a"), epoch, 0)]);
-}
-
-#[tokio::test]
-async fn a_shared_subscription_prefers_connected_members() {
-    let world = World::default();
-    let away = world.connect_for("away", true, 100).await;
-    let here = world.connect_for("here", true, 100).await;
-    for held in [&away, &here] {
-        world.subscribe_at(held, "$share/g/+", QoS::AtLeastOnce);
-    }
-    away.release(DisconnectReason::ConnectionLost);
-    for _ in 0..3 {
-        world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
-    }
-    assert_eq!(topics(here.connection()).len(), 3);
-    here.release(DisconnectReason::ConnectionLost);
-    for _ in 0..4 {
-        world.broker.delivery.deliver_local(message_at("u", QoS::AtLeastOnce));
-    }
-    let away = world.connect_for("away", false, 100).await;
-    assert_eq!(topics(away.connection()), ["u", "u"], "when nobody is there they take turns too");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Limits of one client: what follows when one is reached, and its metric.
 
-use crate::world::{World, deliveries, message, message_at, next, now, peer, poll, request, requested, topics};
+use crate::world::{World, deliveries, message, message_at, next, now, peer, poll, request, requested};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use rollcall_broker::BrokerConfig;
 use rollcall_broker::UnsubscribeRateLimited;
@@ -9,8 +9,8 @@ use rollcall_presence::ReplacedClaim;
 use rollcall_session::{
     ClientLimit, ConnectRefusal, ConnectRequest, PublishOutcome, ReasonCode, SubscribeResult, UnsubscribeResult,
 };
-use rollcall_types::{DisconnectReason, Epoch, Incarnation, Message, NodeId, Owner, QoS, Will};
-use std::sync::{Arc, atomic::Ordering};
+use rollcall_types::{DisconnectReason, Epoch, Incarnation, NodeId, Owner, QoS, Will};
+use std::sync::atomic::Ordering;
 
 /// Runs the steps in a world of their own; the text of its metrics.
 fn metrics_after(config: BrokerConfig, steps: impl AsyncFnOnce(World)) -> String {
@@ -91,28 +91,6 @@ fn a_queue_is_bounded_in_bytes() {
     });
     let line = "rollcall_messages_dropped_total{reason=\"queue_full\"} 2";
     assert!(metrics.lines().any(|found| found == line), "{metrics}");
-}
-
-#[test]
-fn offline_queues_share_a_node_wide_limit() {
-    let config = BrokerConfig { queue_memory_bytes: 1500, ..BrokerConfig::default() };
-    let metrics = metrics_after(config, async |world| {
-        let online = world.connect("online").await;
-        world.subscribe_at(&online, "+", QoS::AtLeastOnce);
-        for client in ["a", "b"] {
-            let held = world.connect_for(client, true, 60).await;
-            world.subscribe_at(&held, "+", QoS::AtLeastOnce);
-            held.release(DisconnectReason::ConnectionLost);
-        }
-        let large = Message { payload: vec![0; 1000], ..(*message_at("1", QoS::AtLeastOnce)).clone() };
-        world.publish(online.connection(), &Arc::new(large));
-        world.publish(online.connection(), &message_at("2", QoS::AtLeastOnce));
-        world.publish(online.connection(), &message_at("3", QoS::AtLeastOnce));
-        assert_eq!(topics(online.connection()), ["1", "2", "3"], "who takes what it gets is not concerned");
-        let a = world.connect_for("a", false, 60).await;
-        assert_eq!(topics(a.connection()), ["1", "2"], "the large one counts once for both");
-    });
-    assert_counted(&metrics, "queue_memory_bytes", 3);
 }
 
 #[test]

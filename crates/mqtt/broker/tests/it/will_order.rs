@@ -31,7 +31,7 @@ async fn a_takeover_waits_for_a_feed_whose_node_hangs() {
     let deliver_claim = |epoch| {
         let (position, at, transition) = (FeedPosition::default(), ClusterTime(0), Transition::Connected);
         let entry = FeedEntry { position, at, client_id: id("c"), epoch, owner, transition, facts: None };
-        world.broker.claims.observe_claim(PartitionId(0), &entry);
+        world.broker.claims.record_passed(PartitionId(0), entry.epoch);
     };
     world.store.has_feed.store(true, Ordering::SeqCst);
     world.store.skip_epochs(10);
@@ -45,7 +45,7 @@ async fn a_takeover_waits_for_a_feed_whose_node_hangs() {
 
 #[tokio::test]
 async fn a_reconnect_waits_until_the_other_nodes_have_delivered_the_will() {
-    let (pair, _held) = Pair::with(&[], false).await;
+    let pair = Pair::connected();
     let (partition, position) = (PartitionId(0), FeedPosition { index: LogIndex(5), ordinal: 1 });
     let owner = Owner { node: NodeId(2), incarnation: Incarnation(1) };
     let (at, transition) = (ClusterTime(0), Transition::Connected);
@@ -76,7 +76,7 @@ fn entry(epoch: u64) -> FeedEntry {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_publish_waits_for_a_node_that_lags_and_no_timeout_lets_it_pass() {
-    let (pair, _held) = Pair::with(&[], false).await;
+    let pair = Pair::connected();
     pair.new.broker.wills.record_remote_takeover(PartitionId(0), &entry(1), &message_at("offline", QoS::AtLeastOnce));
     assert!(!pair.new.connect("plug").await.will_wait("offline").unwrap().await);
     let mut wait = pair.new.connect("plug").await.will_wait("offline").unwrap();
@@ -87,10 +87,10 @@ async fn the_first_publish_waits_for_a_node_that_lags_and_no_timeout_lets_it_pas
 
 #[tokio::test(start_paused = true)]
 async fn a_will_from_before_the_start_is_awaited_until_a_silent_node_is_fenced() {
-    let (pair, _held) = Pair::with(&[], true).await;
+    let pair = Pair::with_silent_peer(Extensions::default());
     pair.new.store.has_feed.store(true, Ordering::SeqCst);
     pair.new.broker.wills.record_unread(PartitionId(0), POSITION);
-    pair.new.broker.claims.observe_claim(PartitionId(0), &entry(1000));
+    pair.new.broker.claims.record_passed(PartitionId(0), Epoch(1000));
     let will = Will { message: (*message_at("offline", QoS::AtLeastOnce)).clone(), delay_s: 0 };
     let request = ConnectRequest { will: Some(will), ..request("plug") };
     let held = pair.new.broker.connector.connect(request, SocketAddr::from(([127, 0, 0, 1], 1))).await.unwrap();
@@ -119,7 +119,7 @@ async fn a_reconnect_waits_until_a_shared_subscription_on_another_node_has_a_qos
 #[tokio::test(start_paused = true)]
 async fn a_reconnect_waits_for_an_overloaded_node_but_not_for_a_starting_one() {
     for (reason, waits) in [("too many calls are in flight", true), ("this node is starting", false)] {
-        let (pair, _held) = Pair::of_two().await;
+        let pair = Pair::connected();
         *pair.links.refusal.lock().unwrap() = Some(reason);
         pair.new.broker.wills.record_due(PartitionId(0), &entry(1), &message_at("offline", QoS::AtLeastOnce));
         assert_eq!(pair.new.connect("plug").await.will_wait("offline").is_some(), waits, "{reason}");
@@ -181,7 +181,7 @@ async fn a_connect_that_a_drain_rejects_has_no_will() {
 async fn connect_with(history: ClaimHistory) -> (Pair, HeldClaim) {
     let filtered = Extensions::default();
     filtered.scale_out.set_filtered_feeds(true);
-    let (pair, _held) = Pair::extended(&[], true, Extensions::default(), filtered).await;
+    let pair = Pair::with_silent_peer(filtered);
     pair.new.store.has_feed.store(true, Ordering::SeqCst);
     *pair.new.store.history.lock().unwrap() = Some(history);
     pair.new.broker.wills.record_progress(PartitionId(0), FeedPosition::end_of_entry(POSITION.index));

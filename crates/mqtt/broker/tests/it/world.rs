@@ -3,7 +3,7 @@
 use crate::fakes::{FakeAdmission, FakeLease, FakePeers, FakeStore};
 use rollcall_broker::{
     Broker, BrokerConfig, Connection, ConnectionCommand, Connections, Dependencies, Extensions, HeldClaim,
-    MemorySessions, PublishProgress, SessionStore, SubscribeProgress,
+    PublishProgress, SubscribeProgress,
 };
 use rollcall_contracts::OnlineStatus;
 use rollcall_session::{
@@ -40,20 +40,10 @@ impl World {
     }
 
     pub(crate) fn extended(config: BrokerConfig, extensions: Extensions) -> Self {
-        Self::build(config, FakeStore::default(), Arc::new(MemorySessions::default()), extensions)
+        Self::build(config, FakeStore::default(), extensions)
     }
 
-    /// The same with a session store of its own.
-    pub(crate) fn with_sessions(config: BrokerConfig, sessions: Arc<dyn SessionStore>) -> Self {
-        Self::build(config, FakeStore::default(), sessions, Extensions::default())
-    }
-
-    pub(crate) fn build(
-        config: BrokerConfig,
-        store: FakeStore,
-        sessions: Arc<dyn SessionStore>,
-        extensions: Extensions,
-    ) -> Self {
+    pub(crate) fn build(config: BrokerConfig, store: FakeStore, extensions: Extensions) -> Self {
         let store = Arc::new(store);
         let lease = Arc::new(FakeLease::default());
         let admission = Arc::new(FakeAdmission::default());
@@ -63,7 +53,6 @@ impl World {
             lease: lease.clone(),
             admission: admission.clone(),
             peers: peers.clone(),
-            sessions,
             connections: Connections::default(),
         };
         let broker = Broker::new(config, dependencies, extensions);

@@ -113,28 +113,12 @@ async fn an_operator_cannot_add_a_subscription_denied_to_the_client() {
 }
 
 #[tokio::test]
-async fn an_offline_session_allows_list_and_unsubscribe_but_not_subscribe() {
-    let there = World::default();
-    let held = there.connect_for("c", false, 60).await;
-    there.subscribe(&held, "own");
-    let epoch = held.connection().epoch();
-    held.release(DisconnectReason::ConnectionLost);
-    let world = asked(vec![Some(there.broker.clone())]);
-    on_record(&world, epoch);
-    let admin = ClientAdmin::new(&world.broker);
-    assert_eq!(admin.subscriptions_of(&id("c")).await.unwrap().len(), 1);
-    assert_eq!(admin.clone().subscribe_client(&id("c"), wanted("a")).await, Err(ControlError::NotConnected));
-    assert_eq!(admin.unsubscribe_client(&id("c"), "own").await, Ok(()));
-    assert_eq!(admin.subscriptions_of(&id("c")).await, Ok(vec![]));
-}
-
-#[tokio::test]
 async fn session_lookup_uses_the_latest_claim_and_reports_unresponsive_nodes() {
     let (early, late) = (World::default(), World::default());
-    let first = early.connect_for("c", false, 60).await;
+    let first = early.connect("c").await;
     early.subscribe(&first, "early");
     late.store.skip_epochs(50);
-    let second = late.connect_for("c", false, 60).await;
+    let second = late.connect("c").await;
     late.subscribe(&second, "late");
     let world = asked(vec![Some(late.broker.clone()), Some(early.broker.clone()), None]);
     on_record(&world, second.connection().epoch());
@@ -157,7 +141,7 @@ async fn session_lookup_uses_the_latest_claim_and_reports_unresponsive_nodes() {
 #[tokio::test]
 async fn a_kick_optionally_deletes_the_session() {
     let there = World::default();
-    let held = there.connect_for("c", false, 60).await;
+    let held = there.connect("c").await;
     let world = asked(vec![Some(there.broker.clone())]);
     record_offline(&world, held.connection().epoch());
     // No claim holds at this store, and without the session nothing is ended.
@@ -166,14 +150,11 @@ async fn a_kick_optionally_deletes_the_session() {
     assert_eq!(ClientAdmin::new(&world.broker).kick(&id("c"), true).await, Ok(()));
     assert_eq!(next(held.connection()), Some(ConnectionCommand::Close(CloseReason::Kick)));
     held.release(DisconnectReason::Kicked);
-    assert_eq!(there.broker.sessions.offline_count(), 0);
     assert_eq!(
         ClientAdmin::new(&world.broker).kick(&id("c"), true).await,
         Err(ControlError::NotConnected),
         "it is over"
     );
-    let back = there.connect_for("c", false, 60).await;
-    assert!(!back.session_present());
 }
 
 #[tokio::test]
@@ -191,7 +172,7 @@ async fn a_retried_kick_succeeds_once_the_client_is_offline() {
 #[tokio::test]
 async fn a_client_that_reconnects_during_a_kick_keeps_its_session() {
     let there = World::default();
-    let held = there.connect_for("c", false, 60).await;
+    let held = there.connect("c").await;
     let world = asked(vec![Some(there.broker.clone()), None]);
     record_offline(&world, Epoch(held.connection().epoch().0 - 1));
     let unknown = ControlError::Unavailable { may_have_happened: true };

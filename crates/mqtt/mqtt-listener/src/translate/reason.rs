@@ -54,9 +54,6 @@ fn for_subscribe_code(code: ReasonCode) -> Option<&'static str> {
         ReasonCode::QuotaExceeded => "the subscription limit or the subscribe rate limit was reached",
         ReasonCode::TopicFilterInvalid => "a filter is too long or has too many levels",
         ReasonCode::UnspecifiedError => "the cluster did not confirm the subscription; try again",
-        ReasonCode::ImplementationSpecificError => {
-            "$where needs stored format 7: upgrade all nodes and turn off cluster.keep_way_back"
-        }
         _ => return None,
     })
 }

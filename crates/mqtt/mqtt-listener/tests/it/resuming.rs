@@ -1,16 +1,33 @@
 //! Sessions that outlive their connections, on the wire.
 
 use crate::{
-    fakes::FakeRetained,
+    fakes::{FakeInboxes, FakeRetained},
     raw::{DISCONNECT, Raw, publish, subscribe_v3, subscribe_v5},
     world::{World, until},
 };
 use rollcall_broker::Extensions;
 use rollcall_client::mqtt::{Connect, Version};
-use rollcall_contracts::RetainError;
+use rollcall_contracts::{FanOut, InboxLog as _, RetainError};
+use rollcall_inbox::{InboxMaintenance, Recipients};
 use rollcall_session::Limits;
+use rollcall_types::{InboxGroup, LogIndex, QueuePolicy};
 use std::sync::{Arc, atomic::Ordering};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinSet};
+
+/// A broker that stores its persistent sessions in a fake inbox group, and routes every message to that group too.
+async fn with_inboxes(extensions: Extensions) -> (World, JoinSet<()>) {
+    let inboxes = Arc::new(FakeInboxes::default());
+    inboxes.propose_maintenance(InboxGroup(0), InboxMaintenance::SetPolicy(QueuePolicy::DropNewest)).await.unwrap();
+
+    let world = World::extended(Limits::default(), Extensions { inboxes: Some(inboxes), ..extensions }).await;
+    world.store.track_sessions();
+
+    let to = Recipients { plain: true, routes_index: LogIndex(u64::MAX), ..Recipients::default() };
+    *world.peers.spread.lock().unwrap() = Some(FanOut { inboxes: vec![(InboxGroup(0), to)], ..FanOut::local_only() });
+
+    let tasks = JoinSet::from_iter([world.broker.clone().run_inbox_tasks()]);
+    (world, tasks)
+}
 
 /// CONNECT without clean session.
 fn v311_kept(client: &str) -> Vec<u8> {
@@ -45,7 +62,7 @@ async fn leave(world: &World, mut raw: Raw, last: &[u8]) {
 
 #[tokio::test]
 async fn messages_that_came_meanwhile_are_delivered_on_return_and_unacknowledged_ones_again() {
-    let world = World::new().await;
+    let (world, _tasks) = with_inboxes(Extensions::default()).await;
     for (kept, none) in [(v311_kept("r3"), &b""[..]), (v5_kept("r5"), b"\x00")] {
         let mut reader = connect(&world, &kept, false).await;
         reader.send(&if none.is_empty() { subscribe_v3("t") } else { subscribe_v5("t") }).await;
@@ -74,7 +91,7 @@ async fn messages_that_came_meanwhile_are_delivered_on_return_and_unacknowledged
 
 #[tokio::test]
 async fn a_clean_start_discards_the_session_and_an_expiry_of_zero_ends_it() {
-    let world = World::new().await;
+    let (world, _tasks) = with_inboxes(Extensions::default()).await;
     let raw = connect(&world, &v311_kept("a"), false).await;
     leave(&world, raw, b"").await;
     let raw = connect(&world, &crate::raw::v311("a", 60), false).await;
@@ -87,7 +104,7 @@ async fn a_clean_start_discards_the_session_and_an_expiry_of_zero_ends_it() {
 
 #[tokio::test]
 async fn an_undelivered_qos_2_publish_is_accepted_again_after_reconnect() {
-    let world = World::new().await;
+    let (world, _tasks) = with_inboxes(Extensions::default()).await;
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let first = connect(&world, &v311_kept("w"), false).await;
     leave(&world, first, &publish(0x34, 5, b"", b"late")).await;
@@ -101,9 +118,7 @@ async fn an_undelivered_qos_2_publish_is_accepted_again_after_reconnect() {
 #[tokio::test]
 async fn an_mqtt_3_publish_that_fails_after_disconnect_is_not_acknowledged() {
     let retained = Arc::new(FakeRetained::default());
-    let world =
-        World::extended(Limits::default(), Extensions { retained: Some(retained.clone()), ..Extensions::default() })
-            .await;
+    let (world, _tasks) = with_inboxes(Extensions { retained: Some(retained.clone()), ..Extensions::default() }).await;
     let first = connect(&world, &v311_kept("w"), false).await;
     let (answer, waiting) = oneshot::channel();
     *retained.kept_late.lock().unwrap() = Some(waiting);
@@ -122,7 +137,7 @@ async fn an_mqtt_3_publish_that_fails_after_disconnect_is_not_acknowledged() {
 
 #[tokio::test]
 async fn a_qos_2_publish_completed_after_disconnect_is_acknowledged_on_reconnect_without_redelivery() {
-    let world = World::new().await;
+    let (world, _tasks) = with_inboxes(Extensions::default()).await;
     let mut first = connect(&world, &v311_kept("w"), false).await;
     let (answer, waiting) = oneshot::channel();
     *world.peers.answer.lock().unwrap() = Some(waiting);

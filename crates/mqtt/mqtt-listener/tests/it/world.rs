@@ -4,7 +4,7 @@ use crate::{
     fakes::{FakeAdmission, FakeLease, FakePeers, FakeStore},
     raw::{Raw, subscribe_v3, subscribe_v5},
 };
-use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions, MemorySessions};
+use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions};
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
 use rollcall_session::Limits;
 use rollcall_types::{Message, MessageProperties, QoS};
@@ -61,7 +61,6 @@ impl World {
             lease: lease.clone(),
             admission: admission.clone(),
             peers: peers.clone(),
-            sessions: Arc::new(MemorySessions::default()),
             connections: Connections::default(),
         };
         let broker = Broker::new(broker, dependencies, extensions);

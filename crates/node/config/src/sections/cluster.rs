@@ -37,7 +37,7 @@ pub struct ClusterConfig {
     pub pattern_routes: bool,
     /// Whether to write only formats of the release that the cluster came from, to allow a rollback.
     pub keep_way_back: bool,
-    /// Whether `keep_way_back` treats a new cluster as one from release 0.1.0, so that tests reach the old formats
+    /// Whether `keep_way_back` treats a new cluster as one from release 0.1.0, so that tests can create old data
     /// without an old binary. It is set by `ROLLCALL_TEST_SIMULATE_UPGRADE=1`.
     #[serde(skip)]
     pub simulate_upgrade: bool,

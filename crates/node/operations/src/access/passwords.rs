@@ -8,7 +8,6 @@ use rollcall_cluster::{
 };
 use rollcall_config::{Authenticator, Config};
 use rollcall_raft::Replication;
-use rollcall_types::formats;
 use std::{sync::Arc, time::Duration};
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -98,7 +97,7 @@ impl PasswordReplicator {
                 }
                 continue;
             }
-            let can_write = !is_restoring && self.replication.groups().can_write_format(formats::PASSWORD_VERIFIERS);
+            let can_write = !is_restoring && self.replication.groups().has_serving_format();
             match change.take_if(|_| can_write) {
                 Some(_) if writes >= KEY_WRITES_MAX => tracing::warn!(
                     "the nodes disagree about the verifier key; give all the same auth.password_verifiers and cluster secrets"

@@ -42,9 +42,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for this node to serve again. The restore succeeds even if this expires.
 const RESUME_SERVING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for a new cluster to bootstrap its inbox groups.
-const INBOX_BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
-/// Timeout for a new cluster to adopt the stored format that the backup's resources need.
+/// Timeout for a new cluster to adopt the stored format that the backup needs.
 const FORMAT_ADOPTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before a failed read or proposal is retried.
 const PART_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -87,7 +85,8 @@ impl RestoreJob {
             account_steps(head.id, &state, end_times::correct).map(|(offset, steps)| (offset, Vec::from_iter(steps)))
         })
         .await?;
-        self.wait_for_format(steps.iter().map(RestoreStep::format_version).max().unwrap_or_default()).await?;
+        self.wait_for_format(steps.iter().map(RestoreStep::format_version).fold(formats::MIN_SERVING_FORMAT, u8::max))
+            .await?;
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
         let began_at = self.replication.groups().cluster().replica().real_now();
@@ -99,7 +98,6 @@ impl RestoreJob {
         };
         restored.warnings.extend(warnings::about_alerts(&steps, head.taken_at.unix_ms()));
         let clocks = RestoreClocks { cluster_offset_ms, now: began_at };
-        let adopts_inboxes = head.has_sessions && self.wait_for_format(formats::DURATIONS).await.is_ok();
         let settings = end_times::age(&mut steps, head.taken_at, began_at);
         let mut expired = warnings::Expired { settings, ..Default::default() };
         let resyncs = ResyncKind::ALL.map(|kind| (kind, integrations::sinks_to_resync(&steps, kind)));
@@ -116,10 +114,8 @@ impl RestoreJob {
                 BackupPart::Header(_) | BackupPart::End => {}
                 BackupPart::Sessions { group, part } => {
                     let sessions = self.restore_sessions(group, part, &mut restored, &mut expired).await?;
-                    if adopts_inboxes {
-                        let adopted = self.replication.restore().adopt_inboxes(head.id, &sessions, PART_TIMEOUT).await;
-                        adopted.map_err(|_| RestoreError::Unavailable)?;
-                    }
+                    let adopted = self.replication.restore().adopt_inboxes(head.id, &sessions, PART_TIMEOUT).await;
+                    adopted.map_err(|_| RestoreError::Unavailable)?;
                 }
                 BackupPart::Group { group, state, .. } => {
                     let partition = group.as_partition().ok_or(RestoreError::Damaged)?;
@@ -129,24 +125,15 @@ impl RestoreJob {
         }
         restored.warnings.extend(expired.warning(began_at.unix_ms().saturating_sub(head.taken_at.unix_ms())));
         for (kind, sinks) in resyncs.iter().filter(|(_, sinks)| !sinks.is_empty()) {
-            match self.wait_for_format(kind.format_version()).await {
-                Ok(()) => self.request_resyncs(*kind, sinks, head.partitions).await?,
-                Err(_) => restored.warnings.push(warnings::about_skipped_resync(*kind, sinks)),
-            }
+            self.request_resyncs(*kind, sinks, head.partitions).await?;
         }
         self.complete(&begun).await?;
         Ok(restored)
     }
 
-    /// Waits until the cluster has adopted this format version, if it is one that needs adoption.
+    /// Waits until the cluster has adopted this format version.
     async fn wait_for_format(&self, version: u8) -> Result<(), RestoreError> {
         let groups = self.replication.groups();
-        if version < formats::ADOPTION {
-            return Ok(());
-        }
-        if version > groups.format_version_max() {
-            return Err(RestoreError::FormatNotAdopted);
-        }
         let adopted = groups.until_format_adopted(version);
         tokio::time::timeout(FORMAT_ADOPTION_TIMEOUT, adopted).await.map_err(|_| RestoreError::FormatNotAdopted)
     }
@@ -169,12 +156,6 @@ impl RestoreJob {
             // that would be rejected.
             None => self.ensure_empty(head.partitions).await?,
             Some((_, false)) => {}
-        }
-        if head.has_sessions {
-            let founded = self.replication.groups().until_inboxes_bootstrapped();
-            tokio::time::timeout(INBOX_BOOTSTRAP_TIMEOUT, founded).await.map_err(|_| RestoreError::NoInboxGroups)?;
-            // Whether the backup has device identities shows only later, so a missing format is not an error yet.
-            let _adopted = self.wait_for_format(formats::IDENTITIES).await;
         }
         let attempt = rand::rng().random();
         let by = self.actor.clone();
@@ -219,10 +200,8 @@ impl RestoreJob {
             let from = RetainedPosition { partition, within: None };
             let page = self.replication.retained().matching("#", from).await;
             empty &= page.map_err(|_| RestoreError::Unavailable)?.messages.is_empty();
-            if self.replication.groups().can_write_format(formats::IDENTITIES) {
-                let page = self.replication.identities().page(partition, IdentityPageQuery::default()).await;
-                empty &= page.map_err(|_| RestoreError::Unavailable)?.total == 0;
-            }
+            let page = self.replication.identities().page(partition, IdentityPageQuery::default()).await;
+            empty &= page.map_err(|_| RestoreError::Unavailable)?.total == 0;
         }
         if empty { Ok(()) } else { Err(RestoreError::NotEmpty) }
     }
@@ -278,7 +257,6 @@ impl RestoreJob {
 
     async fn restore_fleets(&self, partition: PartitionId, commands: Vec<FleetCommand>) -> Result<(), RestoreError> {
         for command in commands {
-            self.wait_for_format(formats::FLEETS).await?;
             let until = Instant::now() + PART_TIMEOUT;
             while self.replication.fleets().propose(partition, command.clone()).await.is_err() {
                 if Instant::now() >= until {
@@ -297,7 +275,6 @@ impl RestoreJob {
     ) -> Result<(), RestoreError> {
         let mut changes = identities.into_restored().peekable();
         while changes.peek().is_some() {
-            self.wait_for_format(formats::IDENTITIES).await?;
             let batch: Vec<_> = changes.by_ref().take(IDENTITIES_PER_BATCH).collect();
             let until = Instant::now() + PART_TIMEOUT;
             while self.replication.identities().change(batch.clone()).await.is_err() {
@@ -329,15 +306,9 @@ impl RestoreJob {
             decode_blocking(move || Ok((decode_sessions_part(&part, now)?, decode_source_state(&part)?))).await?;
         expired.sessions += sessions;
         expired.messages += messages;
-        // A cluster that keeps an older format runs its sources without a stored state.
-        if let Some((name, state)) = source
-            && self.wait_for_format(formats::SOURCE_STATE).await.is_ok()
-        {
+        if let Some((name, state)) = source {
             let change = SpoolChange::SourceState(name, state);
             self.propose_to_inboxes(group, InboxMaintenance::Spool(Box::new(change))).await?;
-        }
-        if part.has_suspensions() {
-            self.wait_for_format(formats::SUSPENDED_SUBSCRIPTIONS).await?;
         }
         totals.sessions += part.sessions.len() as u64;
         totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
@@ -393,8 +364,7 @@ impl RestoreJob {
 
     async fn complete(&self, begun: &ActiveRestore) -> Result<(), RestoreError> {
         let backup = begun.backup;
-        // Record the old cluster's id, so that its nodes are rejected if they return. This has no effect while members
-        // run an earlier release.
+        // Record the old cluster's id, so that its nodes are rejected if they return.
         let succeed = LivenessChange::Succeed { cluster_id: begun.cluster_id.clone() };
         let succeed = ClusterChange::Liveness(Box::new(succeed));
         self.replication

@@ -2,9 +2,7 @@
 
 use crate::backup::integrations::resources;
 use rollcall_cluster::RestoreStep;
-use rollcall_inbox::ResyncKind;
 use rollcall_resources::{AlertRuleKind, ResourceKind as _};
-use std::sync::Arc;
 
 /// What has expired since the backup.
 #[derive(Default)]
@@ -29,12 +27,6 @@ impl Expired {
             )
         })
     }
-}
-
-pub(super) fn about_skipped_resync(kind: ResyncKind, sinks: &[Arc<str>]) -> String {
-    let (format, sinks) = (kind.format_version(), sinks.join(", "));
-    let what = if kind == ResyncKind::Alerts { "open alerts" } else { "the current status of clients" };
-    format!("these sinks may lack {what}: {sinks}. Run `rollcall sinks resync NAME` once format {format} is adopted")
 }
 
 pub(super) fn about_alerts(steps: &[RestoreStep], taken_at_ms: u64) -> Option<String> {

@@ -3,7 +3,7 @@
 
 use crate::{
     errors::StartError,
-    membership::{joining::JoinResponse, second_cluster::SecondClusterGuard},
+    membership::{joining::JoinResponse, older_members, second_cluster::SecondClusterGuard},
 };
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -32,7 +32,9 @@ pub struct AdvertisedHello {
 
 impl AdvertisedHello {
     pub fn set(&self, hello: &Hello) -> Result<(), StartError> {
-        let bytes = payload::encode(hello).map_err(|e| StartError::Internal(e.to_string()))?;
+        // The tail spares other nodes the call that `older_members.rs` needs for a node of an earlier release.
+        let bytes = payload::encode_with_tail(hello, Some(&payload::CLUSTER_FORMAT_VERSION))
+            .map_err(|e| StartError::Internal(e.to_string()))?;
         self.bytes.store(Arc::new(bytes));
         Ok(())
     }
@@ -65,6 +67,8 @@ pub async fn bootstrap_or_join(
                 }
             }
             BootstrapDecision::JoinExisting { cluster_id, node } => {
+                older_members::check(mesh, &cluster_id, seeds).await?;
+
                 // If this node is one of the bootstrap members but the others finished first, it recomputes their
                 // bootstrap plan. Otherwise it sends a join request.
                 let plan = node.and_then(|_| recompute_bootstrap_plan(mine, &answers, &cluster_id));

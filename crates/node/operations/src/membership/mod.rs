@@ -6,6 +6,9 @@ pub mod join_readiness;
 pub mod joining;
 pub mod management;
 pub mod members;
+pub mod older_members;
+#[cfg(test)]
+mod older_members_test;
 pub mod rejoin;
 pub mod second_cluster;
 #[cfg(test)]

@@ -60,7 +60,7 @@ impl RejoinClient {
     }
 
     /// Sends the rejoin request to the members and returns the most serious rejection, if any. A member that is
-    /// unreachable or runs an earlier release counts as not rejecting.
+    /// unreachable counts as not rejecting.
     pub(crate) async fn query_members(&self) -> Option<RejoinRejection> {
         let ends_now = || self.store.upgrade().map(|store| store.last_log_indexes()).unwrap_or_default();
         query_ignoring_changed_logs(&self.request.log_ends, ends_now, |log_ends| self.query_members_once(log_ends))

@@ -9,7 +9,7 @@ use rollcall_broker::Broker;
 use rollcall_contracts::{ClaimEndListener as _, ClaimEndReason, mutants::Mutant};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedSink, Groups, Replication};
-use rollcall_types::{DisconnectReason, Epoch, FeedPosition, GroupId, NodeId, PartitionId, formats};
+use rollcall_types::{DisconnectReason, Epoch, FeedPosition, GroupId, NodeId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
@@ -62,8 +62,6 @@ impl FeedReader {
         if message.is_none() && leader {
             self.broker.wills.record_unauthorized(&entry.client_id, will);
         }
-        // While the cluster writes an older format version, every node delivers the will to its own subscribers.
-        let next = next.filter(|_| self.groups.can_write_format(formats::LIVENESS));
         match (next.filter(|next| next.triggered_will(entry)).map(|claim| claim.owner), message) {
             (Some(owner), message) if owner.node == self.me => {
                 self.broker.wills.publish_after_takeover(partition, entry, owner.incarnation, message)
@@ -77,7 +75,7 @@ impl FeedReader {
                 self.broker.wills.record_due(partition, entry, &message);
                 // Only the partition leader stores a retained will. `retained_wills.rs` covers a leader change.
                 let is_replica = leader || self.groups.readable_replica_of(partition).is_some();
-                if is_replica && self.groups.can_write_format(formats::SCALE_OUT) {
+                if is_replica {
                     let has_appended = term
                         .zip(self.groups.replica_of(partition))
                         .is_some_and(|(term, hosted)| hosted.replica().is_in_term(entry.position.index, term));
@@ -114,7 +112,7 @@ impl FeedSink for FeedReader {
                     None => drop(self.held_wills.lock().insert(partition, Arc::clone(entry))),
                 },
                 Transition::WillReissued(_) => self.deliver_due_will(partition, entry, None),
-                Transition::Connected => self.broker.claims.observe_claim(partition, entry),
+                Transition::Connected => self.broker.claims.record_passed(partition, entry.epoch),
                 Transition::Disconnected(_) | Transition::Alert(_) => {}
             }
         }
@@ -142,10 +140,6 @@ impl FeedSink for FeedReader {
             self.broker.claims.record_passed(partition, epoch);
         }
         self.events.record_skipped(partition, through);
-    }
-
-    fn needs_all_entries(&self) -> bool {
-        self.broker.claims.needs_all_claims()
     }
 
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {

@@ -118,7 +118,6 @@ impl EventFeeds {
     /// Records that this node has read the partition's feed up to `position`. Never blocks.
     pub(crate) fn record_reached(&self, partition: PartitionId, position: FeedPosition) {
         // Record the position first, so that delivery cannot skip past a position that is not recorded yet.
-        self.progress.record_reached(partition, position);
         let Some(followed) = self.followed.get(&partition) else { return };
         let before = *followed.borrow();
         if before.is_none() && self.has_subscribers() {
@@ -133,7 +132,6 @@ impl EventFeeds {
     /// Delivery skips them too, unless it is behind, so that a new subscriber does not receive old events.
     pub(crate) fn record_skipped(&self, partition: PartitionId, through: FeedPosition) {
         let delivered = self.progress.delivered(partition);
-        self.progress.record_reached(partition, through);
         let Some(followed) = self.followed.get(&partition) else { return };
         followed.send_modify(|range| {
             let Some(range) = range else { return };
@@ -221,9 +219,6 @@ impl EventFeeds {
             tracing::warn!(%partition, "events expired before they were read; notifying subscribers of the gap");
             self.broker.events.report_gap(MissingEvents { partition, from: Some(from), to: last });
             return last;
-        }
-        if let Some(last) = entries.last() {
-            self.progress.record_delivery_started(partition, last.position);
         }
         for entry in entries {
             self.deliver_entry(partition, &entry, patience).await;

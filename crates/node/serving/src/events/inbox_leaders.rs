@@ -21,7 +21,7 @@ pub(crate) async fn ingest_feeds(
     stop: CancellationToken,
 ) {
     let groups = replication.groups();
-    if stop.run_until_cancelled(groups.until_inboxes_bootstrapped()).await.is_none() {
+    if stop.run_until_cancelled(groups.until_serving_format()).await.is_none() {
         return;
     }
     let partitions = groups.topology().partitions;

@@ -10,7 +10,7 @@ use rollcall_broker::Broker;
 use rollcall_contracts::{LeaseGate, ListedMessage, RetainError, RetainedStore as _, TopicSelection, WritePosition};
 use rollcall_presence::{FeedEntry, PartitionState, Transition};
 use rollcall_raft::{Replication, next_tick};
-use rollcall_types::{ClusterTime, DisconnectReason, FeedPosition, GroupId, PartitionId, RetainedVersion, formats};
+use rollcall_types::{ClusterTime, DisconnectReason, FeedPosition, GroupId, PartitionId, RetainedVersion};
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +34,7 @@ pub(crate) async fn repair_retained_wills(
     stop: CancellationToken,
 ) {
     let groups = replication.groups();
-    if stop.run_until_cancelled(groups.until_inboxes_bootstrapped()).await.is_none() {
+    if stop.run_until_cancelled(groups.until_serving_format()).await.is_none() {
         return;
     }
     let mut repairs = Vec::new();
@@ -104,9 +104,6 @@ impl Repair {
     }
 
     async fn repair(&self, since: ClusterTime, filter: WillFilter) {
-        if !self.replication.groups().can_write_format(formats::SCALE_OUT) {
-            return;
-        }
         let mut wills = self.inspect(|state| recent_wills(state, since, filter)).unwrap_or_default();
         for _ in 0..ATTEMPTS_MAX {
             while !wills.is_empty() {

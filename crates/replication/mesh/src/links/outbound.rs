@@ -169,7 +169,6 @@ async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClie
                 .serve(calls.into_inner(), DialledBy::ThisNode, &ended)
                 .await;
         }
-        // Older releases reject this RPC, because they cannot send calls over a connection that they accepted.
         Some(Err(status)) => tracing::debug!(%peer, why = dial::status_text(&status), "cannot open a return link"),
         None => {}
     }

@@ -6,7 +6,7 @@ use crate::{
         ADDRESSES_PER_DIAL_MAX, CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEADER_BYTES_MAX, HELLO_REPLY_BYTES_MAX,
         HELLO_REQUEST_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, REFUSAL_BYTES_MAX, STREAM_WINDOW_BYTES,
     },
-    local::LocalNode,
+    local::{Identity, LocalNode},
     secret::{self, Secret},
     transport::tls,
 };
@@ -52,6 +52,8 @@ pub(crate) struct AuthenticatedChannel {
     pub(crate) channel: Channel,
     /// The remote node's self-description. Empty if the dial specified which node id to reach.
     pub(crate) hello: Bytes,
+    /// `None` if the remote node has no id yet.
+    pub(crate) remote: Option<Identity>,
 }
 
 /// Connects to `host:port` and authenticates both sides. With a `target`, the remote node must have that id. Without
@@ -61,10 +63,20 @@ pub(crate) async fn dial(
     address: &str,
     target: Option<NodeId>,
 ) -> Result<AuthenticatedChannel, DialError> {
+    dial_as(local, local.identity().as_ref(), address, target).await
+}
+
+/// Like [`dial`], but introduces this node with the given identity.
+pub(crate) async fn dial_as(
+    local: &LocalNode,
+    identity: Option<&Identity>,
+    address: &str,
+    target: Option<NodeId>,
+) -> Result<AuthenticatedChannel, DialError> {
     // A connection gets one challenge, so each secret needs a connection of its own.
     let mut secrets = local.secrets.iter();
     loop {
-        let result = dial_with_secret(local, address, target, secrets.next()).await;
+        let result = dial_with_secret(local, identity, address, target, secrets.next()).await;
         if !matches!(result, Err(DialError::SecretRejected(_))) {
             return result;
         }
@@ -77,6 +89,7 @@ pub(crate) async fn dial(
 
 async fn dial_with_secret(
     local: &LocalNode,
+    identity: Option<&Identity>,
     address: &str,
     target: Option<NodeId>,
     secret: Option<&Secret>,
@@ -96,8 +109,10 @@ async fn dial_with_secret(
         }
         match connect(local, host, socket).await {
             Ok(channel) => {
-                let hello = handshake(local, channel.clone(), target, secret).await?;
-                return Ok(AuthenticatedChannel { channel, hello });
+                let Welcome { node, cluster_id, hello, .. } =
+                    handshake(local, identity, channel.clone(), target, secret).await?;
+                let remote = (node != 0).then_some(Identity { node_id: NodeId(node), cluster_id });
+                return Ok(AuthenticatedChannel { channel, hello, remote });
             }
             Err(error) => failure = format!("{socket}: {}", format_error_chain(&error)),
         }
@@ -123,13 +138,14 @@ async fn connect(local: &LocalNode, host: &str, socket: SocketAddr) -> Result<Ch
     endpoint.connect().await
 }
 
-/// Performs the challenge-response handshake and returns the remote node's self-description.
+/// Performs the challenge-response handshake and returns the remote node's reply.
 async fn handshake(
     local: &LocalNode,
+    identity: Option<&Identity>,
     channel: Channel,
     target: Option<NodeId>,
     secret: Option<&Secret>,
-) -> Result<Bytes, DialError> {
+) -> Result<Welcome, DialError> {
     let mut client = MeshClient::new(channel)
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)
         .max_encoding_message_size(HELLO_REQUEST_BYTES_MAX);
@@ -141,11 +157,10 @@ async fn handshake(
     if challenge.len() != secret::NONCE_BYTES {
         return Err(DialError::Unreachable("the peer's challenge has an invalid size".to_owned()));
     }
-    let identity = local.identity();
     let mut claim = Claim {
         cluster_name: local.cluster_name.clone(),
-        cluster_id: identity.as_ref().map(|i| i.cluster_id.clone()).unwrap_or_default(),
-        node: identity.as_ref().map_or(0, |i| i.node_id.0),
+        cluster_id: identity.map(|i| i.cluster_id.clone()).unwrap_or_default(),
+        node: identity.map_or(0, |i| i.node_id.0),
         target: target.map_or(0, |t| t.0),
         nonce: Bytes::copy_from_slice(&secret::nonce()),
         proof: Bytes::new(),
@@ -159,7 +174,7 @@ async fn handshake(
         return Err(DialError::Unreachable("the peer did not complete the handshake".to_owned()));
     };
     verify_welcome(local, secret, &claim, &challenge, &welcome)?;
-    Ok(welcome.hello)
+    Ok(welcome)
 }
 
 /// Verifies that the peer knows the cluster secret and is the intended target.

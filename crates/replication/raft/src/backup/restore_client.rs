@@ -18,8 +18,8 @@ use prost::Message as _;
 use rollcall_inbox::RestoredSession;
 use rollcall_presence::{MaintenanceStep, PartitionCommand, RestoredInbox};
 use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
-use rollcall_retained::{RestoredMessage, RetainedCommand};
-use rollcall_types::{BackupId, ClusterTime, GroupId, Incarnation, NodeId, PartitionId, formats};
+use rollcall_retained::RetainedCommand;
+use rollcall_types::{BackupId, ClusterTime, GroupId, Incarnation, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -66,14 +66,10 @@ impl RestoreClient {
         proposal: &RestoreProposal,
         deadline: Duration,
     ) -> Result<RestoreOutcome, RestoreUnavailable> {
-        let mut proposal = proposal.clone();
-        if !self.groups.can_write_format(formats::RETAINED_ORIGINS) {
-            proposal.part.messages.iter_mut().for_each(RestoredMessage::remove_origin);
-        }
-        self.propose(partition, &(proposal, None), deadline).await
+        self.propose(partition, &(proposal.clone(), None), deadline).await
     }
 
-    /// Makes the client records agree with restored sessions. It needs format 9, and can be repeated.
+    /// Makes the client records agree with restored sessions. It can be repeated.
     pub async fn adopt_inboxes(
         &self,
         backup: BackupId,

@@ -48,7 +48,6 @@ impl Follower {
     /// The leader retains all wills and dispatches them to shared subscriptions.
     fn must_not_skip(&self) -> bool {
         self.groups.replica_of(self.partition).is_some_and(|own| own.handle().is_leader())
-            || (self.sink.needs_all_entries() && !Mutant::FeedFilteredDespiteSessions.is_on())
     }
 
     fn awaited_index(&self, cursor: FeedPosition) -> Option<LogIndex> {

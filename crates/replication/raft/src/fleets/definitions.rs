@@ -3,7 +3,7 @@
 use crate::groups::Groups;
 use rollcall_cluster::EndTime;
 use rollcall_fleets::{Definitions, Mute};
-use rollcall_types::{WallTime, formats};
+use rollcall_types::WallTime;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -52,12 +52,11 @@ impl CompiledDefinitions {
     }
 }
 
-/// Returns the mutes that have not ended by the cluster group's clock, as a partition stores them. Returns `None` before
-/// format 9, when each partition ends mutes by the wall clock of its leader.
-pub(super) fn current_mutes(groups: &Groups, definitions: &Definitions) -> Option<Vec<Mute>> {
-    let replica = groups.can_write_format(formats::DURATIONS).then(|| groups.cluster().replica())?;
+/// Returns the mutes that have not ended by the cluster group's clock, as a partition stores them.
+pub(super) fn current_mutes(groups: &Groups, definitions: &Definitions) -> Vec<Mute> {
+    let replica = groups.cluster().replica();
     let (now, applied) = (replica.now(), replica.read());
     let end = |mute: &Mute| Some(EndTime { at: WallTime::from_unix_ms(mute.until_ms?), tag: mute.tag });
     let current = definitions.mutes.iter().filter(|mute| !applied.state.has_ended(end(mute), now));
-    Some(current.map(|mute| Mute { until_ms: None, tag: 0, ..mute.clone() }).collect())
+    current.map(|mute| Mute { until_ms: None, tag: 0, ..mute.clone() }).collect()
 }

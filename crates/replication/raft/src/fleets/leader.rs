@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, join, join_all};
 use rollcall_contracts::FleetError;
 use rollcall_fleets::{AlertRule, Definitions, FleetCommand};
 use rollcall_storage::next_tick;
-use rollcall_types::{ClusterTime, PartitionId, formats};
+use rollcall_types::{ClusterTime, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::Mutex,
@@ -37,7 +37,7 @@ pub(crate) fn run(client: Arc<FleetClient>) -> BoxFuture<'static, ()> {
 async fn run_once_defined(client: &FleetClient) {
     let mut definitions = client.definitions();
     while client.current().revision == 0 && definitions.changed().await.is_ok() {}
-    client.groups.until_format_adopted(formats::FLEETS).await;
+    client.groups.until_serving_format().await;
     let turn = Mutex::new(());
     loop {
         let partitions: Vec<_> =
@@ -141,12 +141,9 @@ fn due_commands(client: &FleetClient, hosted: &HostedPartition, now: ClusterTime
     let applied = hosted.replica().read();
     let state = &applied.state;
     if state.fleets.revision() < wanted.revision && !(state.fleets.is_unused() && wanted.fleets.is_empty()) {
-        let mutes = mutes.unwrap_or_else(|| wanted.mutes.clone());
         return vec![FleetCommand::Define(Definitions { mutes, ..Definitions::clone(&wanted) })];
     }
-    if let Some(mutes) =
-        mutes.filter(|mutes| state.fleets.revision() == wanted.revision && mutes != state.fleets.mutes())
-    {
+    if state.fleets.revision() == wanted.revision && mutes != state.fleets.mutes() {
         return vec![FleetCommand::SetMutes { revision: wanted.revision, mutes }];
     }
     state.fleets.due_commands(&state.directory(now))

@@ -10,7 +10,7 @@ use rollcall_contracts::{FleetError, StatusError};
 use rollcall_fleets::{FleetCommand, FleetOutcome};
 use rollcall_presence::{MaintenanceStep, PartitionCommand};
 use rollcall_retained::RetainedCommand;
-use rollcall_types::{GroupId, PartitionId, formats};
+use rollcall_types::{GroupId, PartitionId};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Retries for as long as a claim would.
@@ -43,7 +43,7 @@ pub(super) async fn propose(
 
 pub(super) async fn propose_local(groups: &Groups, partition: PartitionId, mut command: FleetCommand) -> Reply {
     let Some(hosted) = groups.replica_of(partition) else { return Reply::Unavailable(None) };
-    let Some(term) = hosted.handle().leading_term().filter(|_| groups.can_write_format(formats::FLEETS)) else {
+    let Some(term) = hosted.handle().leading_term() else {
         return Reply::Unavailable(hosted.handle().leader());
     };
     if !retain_relevant(&hosted, &mut command) {

@@ -1,43 +1,28 @@
-//! Decides which stored formats this node may write, and enables the features that depend on them.
+//! Decides which stored formats this node may write, and whether it may serve.
 
 use crate::{
     groups::{Groups, members_outnumber_replicas},
     payload::CLUSTER_FORMAT_VERSION,
 };
 use rollcall_contracts::ScaleOut;
-use rollcall_types::formats;
+use rollcall_types::formats::MIN_SERVING_FORMAT;
 use std::sync::{Arc, atomic::Ordering};
 
 impl Groups {
-    /// Records that all members can read this format version. A node of an older release that starts later exits with a
-    /// request to upgrade.
-    pub fn record_common_format_version(&self, version: u8) {
-        self.common_format_version.fetch_max(version, Ordering::Relaxed);
-    }
-
-    /// Returns true if this format version may be written to partitions: every member can read it, and it does not
-    /// prevent a rollback that must remain possible.
+    /// Returns true if the cluster has adopted this format version.
     #[must_use]
     pub fn can_write_format(&self, version: u8) -> bool {
-        if version >= formats::ADOPTION {
-            return version <= self.adopted_format.load(Ordering::SeqCst);
-        }
-        // Right after startup no member has reported its version yet, but the log shows which version is in use.
-        version <= self.format_version_max()
-            && (version <= self.common_format_version.load(Ordering::Relaxed)
-                || version <= self.cluster.replica.read().state.format_version_in_use())
+        version <= self.adopted_format.load(Ordering::SeqCst)
     }
 
-    /// Returns the newest format version that this node agrees to write. Once inbox groups exist, a rollback is
-    /// impossible, so the result is at least the version in use.
+    /// Returns the newest format version that this node agrees to write. It is at least the version in use.
     #[must_use]
     pub fn format_version_max(&self) -> u8 {
         let configured = self.config.format_version_max.min(CLUSTER_FORMAT_VERSION);
-        let in_use = self.adopted_format.load(Ordering::SeqCst).max(formats::INBOXES);
-        if self.inboxes_bootstrapped() { configured.max(in_use) } else { configured }
+        configured.max(self.adopted_format.load(Ordering::SeqCst))
     }
 
-    /// Waits until the cluster has adopted this format, which must be 7 or later. [`Self::can_write_format`] is true afterwards.
+    /// Waits until the cluster has adopted this format. [`Self::can_write_format`] is true afterwards.
     pub async fn until_format_adopted(&self, version: u8) {
         let mut watch = self.cluster.replica.watch();
         while self.cluster.replica.read().state.format_version_in_use() < version {
@@ -47,6 +32,29 @@ impl Groups {
         self.adopted_format.fetch_max(version, Ordering::SeqCst);
     }
 
+    /// Returns true if this node knows that the cluster has the minimum serving format, and with it the inbox groups. The
+    /// result never changes back to false.
+    #[must_use]
+    pub fn has_serving_format(&self) -> bool {
+        self.can_write_format(MIN_SERVING_FORMAT)
+    }
+
+    /// Waits until [`Self::has_serving_format`] is true. A task that writes without a lease must call this first, so that
+    /// the previous release can still open the data if the upgrade is abandoned.
+    pub async fn until_serving_format(&self) {
+        self.until_format_adopted(MIN_SERVING_FORMAT).await;
+    }
+
+    /// Returns why this node still waits for the minimum serving format, if it does.
+    #[must_use]
+    pub fn format_blocker(&self) -> Option<String> {
+        if self.has_serving_format() { None } else { self.format_blocker.lock().clone() }
+    }
+
+    pub(crate) fn set_format_blocker(&self, reason: String) {
+        *self.format_blocker.lock() = Some(reason);
+    }
+
     /// Returns the switches for filtered feeds and pattern routes, which follow the cluster state.
     #[must_use]
     pub fn scale_out(&self) -> &Arc<ScaleOut> {
@@ -54,9 +62,8 @@ impl Groups {
     }
 
     pub(crate) fn refresh_scale_out(&self) {
-        let is_adopted = self.can_write_format(formats::SCALE_OUT);
         let state = &self.cluster.replica.read().state;
-        let applies = is_adopted && members_outnumber_replicas(state);
+        let applies = members_outnumber_replicas(state);
         if applies {
             self.scale_out.record_peers_may_filter();
         }

@@ -69,11 +69,6 @@ impl NodeLiveness {
         self.update(Some(terms), |signs| signs.expect_reports(boot_time()));
     }
 
-    /// Records that the leader runs an older release, which sends no liveness reports.
-    pub fn stop_expecting_reports(&self) {
-        self.update(None, PeerLiveness::disable_reports);
-    }
-
     fn update(&self, terms: Option<LeaseTerms>, change: impl FnOnce(&mut PeerLiveness)) {
         let mut known = self.reports.lock();
         change(&mut known.0);

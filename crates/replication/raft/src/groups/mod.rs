@@ -38,7 +38,6 @@ use crate::{
         live_nodes::NodeLiveness,
         stores::StartRaft,
     },
-    payload::BASELINE_FORMAT_VERSION,
     replica::AppliedPosition,
 };
 use arc_swap::ArcSwap;
@@ -76,9 +75,6 @@ pub struct Groups {
     pub(crate) clocks: Arc<Clocks>,
     hosted_partitions: ArcSwap<BTreeMap<PartitionId, Arc<HostedPartition>>>,
     inboxes: ArcSwap<BTreeMap<InboxGroup, Arc<HostedInboxes>>>,
-    /// True once the cluster has inbox groups. Cached from the cluster state, so that message handling need not lock
-    /// that state.
-    inboxes_bootstrapped: AtomicBool,
     /// The format version that the cluster has adopted, cached from the cluster state.
     adopted_format: AtomicU8,
     scale_out: Arc<ScaleOut>,
@@ -87,8 +83,8 @@ pub struct Groups {
     topology: ArcSwap<Topology>,
     leader_hints: BTreeMap<GroupId, AtomicU64>,
     round_robin_index: AtomicUsize,
-    /// The newest format version that all members are known to read.
-    common_format_version: AtomicU8,
+    /// Why the last attempt to adopt the minimum serving format failed.
+    format_blocker: parking_lot::Mutex<Option<String>>,
     mesh: Arc<dyn PeerLinks>,
     liveness: NodeLiveness,
     confirmed_claim_ends: ConfirmedClaimEnds,
@@ -126,7 +122,6 @@ impl Groups {
         let partitions = (0..topology.partitions).map(PartitionId).map(GroupId::partition);
         let placed = partitions.chain(InboxGroup::all(topology.partitions).map(GroupId::inbox_group));
         let leader_hints = placed.map(|group| (group, AtomicU64::new(0))).collect();
-        let inboxes_bootstrapped = AtomicBool::new(cluster.replica.read().state.inbox_groups().is_some());
         let adopted_format = AtomicU8::new(cluster.replica.read().state.format_version_in_use());
         Ok(Arc::new(Groups {
             me,
@@ -139,7 +134,6 @@ impl Groups {
             clocks,
             hosted_partitions: ArcSwap::default(),
             inboxes: ArcSwap::default(),
-            inboxes_bootstrapped,
             adopted_format,
             scale_out: Arc::default(),
             losses: Arc::default(),
@@ -147,7 +141,7 @@ impl Groups {
             topology: ArcSwap::from_pointee(topology),
             leader_hints,
             round_robin_index: AtomicUsize::new(0),
-            common_format_version: AtomicU8::new(BASELINE_FORMAT_VERSION),
+            format_blocker: parking_lot::Mutex::default(),
             mesh,
             liveness: NodeLiveness::default(),
             confirmed_claim_ends: ConfirmedClaimEnds::default(),
@@ -410,25 +404,9 @@ impl Groups {
 
 /// Methods for the inbox groups.
 impl Groups {
-    /// Returns true if this node knows that the cluster has inbox groups. The result never changes back to false.
-    #[must_use]
-    pub fn inboxes_bootstrapped(&self) -> bool {
-        self.inboxes_bootstrapped.load(Ordering::SeqCst)
-    }
-
-    /// Waits until [`Self::inboxes_bootstrapped`] is true.
-    pub async fn until_inboxes_bootstrapped(&self) {
-        let mut watch = self.cluster.replica.watch();
-        while self.cluster.replica.read().state.inbox_groups().is_none() {
-            // The sender lives as long as `self`.
-            let _ = watch.changed().await;
-        }
-        self.inboxes_bootstrapped.store(true, Ordering::SeqCst);
-    }
-
-    /// Returns all inbox groups of the cluster. There are none until they are bootstrapped.
+    /// Returns all inbox groups of the cluster. There are none until it has the minimum serving format.
     pub fn inbox_groups(&self) -> impl Iterator<Item = InboxGroup> + use<> {
-        InboxGroup::all(if self.inboxes_bootstrapped() { self.topology.load().partitions } else { 0 })
+        InboxGroup::all(if self.has_serving_format() { self.topology.load().partitions } else { 0 })
     }
 
     /// Returns the inbox groups that currently have a replica on this node.

@@ -161,3 +161,9 @@ pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> Conf
         .collect();
     ConfirmTermReply { saved, writes: groups.format_version_max().into() }
 }
+
+/// Returns the newest format that the sender of an encoded [`ConfirmTermReply`] agrees to write.
+#[must_use]
+pub fn writable_format_in_reply(reply: Bytes) -> Option<u32> {
+    ConfirmTermReply::decode(reply).ok().map(|reply| reply.writes)
+}

@@ -11,7 +11,7 @@ use crate::{
 use parking_lot::Mutex;
 use prost::Message as _;
 use rollcall_proto::{Kind, ReadPointReply};
-use rollcall_types::{GroupId, formats};
+use rollcall_types::GroupId;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Erases closed replicas. It must run in the task that opens them, so that none is opened while it is erased.
@@ -45,7 +45,8 @@ impl ReplicaEraser {
         if self.moved_groups().is_empty() {
             return true;
         }
-        if !self.groups.can_write_format(formats::GROUP_TOMBSTONES) {
+        // The release that wrote older data may not know that a replica can be erased.
+        if !self.groups.has_serving_format() {
             return false;
         }
         // Catch up with the cluster group before erasing. After a restart, the local cluster state may predate a

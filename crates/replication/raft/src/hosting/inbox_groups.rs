@@ -42,7 +42,7 @@ pub(crate) async fn follow(
     tokio::select! {
         biased;
         () = stop.cancelled() => return,
-        () = groups.until_inboxes_bootstrapped() => {}
+        () = groups.until_serving_format() => {}
     }
     loop {
         watch.borrow_and_update();
@@ -61,7 +61,7 @@ pub(crate) async fn follow(
 
 /// Periodically updates the gauges of the inbox groups and tracks their uncommitted entries. Runs forever.
 pub(crate) async fn monitor(groups: Arc<Groups>) {
-    groups.until_inboxes_bootstrapped().await;
+    groups.until_serving_format().await;
     let mut gauges = BTreeMap::new();
     loop {
         let hosted = groups.hosted_inboxes();

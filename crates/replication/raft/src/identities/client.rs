@@ -1,7 +1,6 @@
 //! Implements [`DeviceIdentities`] on top of the Raft groups.
 
 use super::{
-    compat,
     reads::{IdentityQuery, IdentityReader, IdentityReply},
     writes::IdentityWriter,
 };
@@ -12,7 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_contracts::{ClientIdUsage, DeviceIdentities, IdentitiesUnavailable};
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_proto::Kind;
-use rollcall_types::{ClientId, Epoch, GroupId, PartitionId, formats};
+use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::{
     sync::Mutex,
@@ -84,9 +83,6 @@ impl IdentityClient {
 
     /// Spares the logins of a fleet without identities one request each.
     async fn get_without_replica(&self, client_id: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable> {
-        if !self.groups.can_write_format(formats::IDENTITIES) {
-            return Ok(None);
-        }
         let count = timeout(self.groups.config().claim_deadline, self.count(self.groups.partition_of(client_id)));
         if count.await.map_err(|_| IdentitiesUnavailable)?? == 0 { Ok(None) } else { self.get(client_id).await }
     }
@@ -152,12 +148,6 @@ impl DeviceIdentities for IdentityClient {
 
     async fn usage(&self, client_id: &ClientId) -> Result<ClientIdUsage, IdentitiesUnavailable> {
         let partition = self.groups.partition_of(client_id);
-        if self.groups.readable_replica_of(partition).is_none()
-            && !self.groups.can_write_format(formats::IDENTITY_USAGE)
-        {
-            let holder = Box::pin(compat::last_user(&self.reader, client_id)).await?;
-            return Ok(ClientIdUsage { identity: Box::pin(self.get_without_replica(client_id)).await?, holder });
-        }
         match self.reader.read(partition, &IdentityQuery::Usage(client_id.clone())).await {
             Some(IdentityReply::Usage(identity, holder)) => Ok(ClientIdUsage { identity, holder }),
             _ => Err(IdentitiesUnavailable),

@@ -1,6 +1,5 @@
 //! Reads and changes device identities in the partitions of their client ids.
 
 pub(crate) mod client;
-mod compat;
 mod reads;
 mod writes;

@@ -14,7 +14,7 @@ use rollcall_identities::{IdentityChange, IdentityCommand, IdentityOutcome};
 use rollcall_presence::{MaintenanceStep, PartitionCommand};
 use rollcall_proto::Kind;
 use rollcall_retained::RetainedCommand;
-use rollcall_types::{ClientId, GroupId, NodeId, PartitionId, formats};
+use rollcall_types::{ClientId, GroupId, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
@@ -68,7 +68,7 @@ impl IdentityWriter {
 
     pub(super) async fn propose_local(&self, partition: PartitionId, changes: Changes) -> Attempt {
         let Some(hosted) = self.groups.replica_of(partition) else { return Attempt::NotProposed(None) };
-        if !hosted.handle().is_leader() || !self.groups.can_write_format(formats::IDENTITIES) {
+        if !hosted.handle().is_leader() {
             return Attempt::NotProposed(hosted.handle().leader());
         }
         let replica = hosted.replica();

@@ -20,7 +20,7 @@ use rollcall_inbox::{
     Outcome, Query, SpoolId,
 };
 use rollcall_proto::Kind;
-use rollcall_types::{ClientId, ClusterTime, GroupId, InboxGroup, Incarnation, LogIndex, Owner, PartitionId, formats};
+use rollcall_types::{ClientId, ClusterTime, GroupId, InboxGroup, Incarnation, LogIndex, Owner, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -98,16 +98,8 @@ impl InboxLog for InboxClient {
         InboxGroup::all(self.groups.topology().partitions).collect()
     }
 
-    fn is_bootstrapped(&self) -> bool {
-        self.groups.inboxes_bootstrapped()
-    }
-
-    fn supports(&self, capability: u8) -> bool {
-        self.groups.can_write_format(capability)
-    }
-
-    fn record_time(&self) -> Option<ClusterTime> {
-        self.groups.can_write_format(formats::DURATIONS).then(|| self.groups.cluster().replica().now())
+    fn record_time(&self) -> ClusterTime {
+        self.groups.cluster().replica().now()
     }
 
     fn group_of(&self, client_id: &ClientId) -> InboxGroup {

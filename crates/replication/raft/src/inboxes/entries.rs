@@ -21,7 +21,7 @@ use tokio::{sync::mpsc, time::Instant};
 pub(crate) async fn run(
     hosted: &HostedInboxes,
     term: u64,
-    limits: impl Fn() -> InboxLimits,
+    limits: InboxLimits,
     queue: &mut mpsc::Receiver<PendingProposal>,
 ) {
     let commit_seconds = metrics::histogram!(COMMIT_SECONDS);
@@ -39,7 +39,7 @@ pub(crate) async fn run(
             if steps.is_empty() {
                 break;
             }
-            in_flight.push(commit(hosted, term, carries_limits.then(&limits), steps));
+            in_flight.push(commit(hosted, term, carries_limits.then_some(limits), steps));
         }
         tokio::select! {
             biased;

@@ -11,8 +11,8 @@ use crate::{
 };
 use futures_util::future::{join_all, join4};
 use rollcall_contracts::WhenWoken;
-use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_KIND};
-use rollcall_types::{InboxGroup, formats};
+use rollcall_inbox::{InboxMaintenance, InboxStats, USER_LIMITS_KIND};
+use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,
@@ -59,7 +59,7 @@ async fn lead(
     if hosted.replica().watch().wait_for(|position| position.term >= term).await.is_err() {
         return;
     }
-    let entries = entries::run(hosted, term, || current_limits(groups, hosted), queue);
+    let entries = entries::run(hosted, term, groups.config().inbox_limits, queue);
     join4(
         entries,
         WhenWoken::new(relay::run(groups, group, hosted)),
@@ -88,17 +88,15 @@ async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
 /// node's limits, queue settings and routing setting.
 fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
-    let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= formats::QUEUE_POLICIES;
-    let limits = current_limits(groups, hosted);
     let user_limits = missing_user_limits(groups, hosted);
     let pattern_routes = wants_pattern_routes(groups);
     let state = &hosted.replica().read().state.state;
-    let policy = Some(groups.config().queue_policy).filter(|policy| has_policies && state.policy() != Some(*policy));
+    let policy = Some(groups.config().queue_policy).filter(|policy| state.policy() != Some(*policy));
     fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
-    let limits = Some(limits).filter(|limits| *limits != state.limits());
+    let limits = Some(groups.config().inbox_limits).filter(|limits| *limits != state.limits());
     let fences = fences.into_iter().map(|(node, up_to)| InboxMaintenance::Fence { node, up_to });
-    let qos_0 = Some(groups.config().queue_qos_0).filter(|is_on| has_policies && *is_on != state.queues_qos_0());
-    let pattern_routes = pattern_routes.filter(|is_on| *is_on != state.has_pattern_routes());
+    let qos_0 = Some(groups.config().queue_qos_0).filter(|is_on| *is_on != state.queues_qos_0());
+    let pattern_routes = Some(pattern_routes).filter(|is_on| *is_on != state.has_pattern_routes());
     fences
         .chain(limits.map(InboxMaintenance::SetLimits))
         .chain(policy.map(InboxMaintenance::SetPolicy))
@@ -108,20 +106,10 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
         .collect()
 }
 
-/// Returns `None` before the cluster has adopted the format. Reads the cluster state, because [`Groups::scale_out`] may
-/// not reflect its latest change yet.
-fn wants_pattern_routes(groups: &Groups) -> Option<bool> {
-    let (cluster, config) = (&groups.cluster().replica.read().state, groups.config());
-    (cluster.format_version_in_use() >= formats::SCALE_OUT)
-        .then(|| config.pattern_routes && !config.queue_qos_0 && members_outnumber_replicas(cluster))
-}
-
-fn current_limits(groups: &Groups, hosted: &HostedInboxes) -> InboxLimits {
-    let is_adopted = groups.cluster().replica.read().state.format_version_in_use() >= formats::USER_LIMITS;
-    // This node's replica of the cluster group may lag, and a return to the lower limits would drop messages.
-    let is_in_use = hosted.replica().read().state.state.user_limits_revision().is_some();
+/// Reads the cluster state, because [`Groups::scale_out`] may not reflect its latest change yet.
+fn wants_pattern_routes(groups: &Groups) -> bool {
     let config = groups.config();
-    config.inbox_limits_before_format_8.filter(|_| !is_adopted && !is_in_use).unwrap_or(config.inbox_limits)
+    config.pattern_routes && !config.queue_qos_0 && members_outnumber_replicas(&groups.cluster().replica.read().state)
 }
 
 /// Copies the limits per user into the inbox group's log, because all replicas must change them at the same entry.
@@ -130,7 +118,7 @@ fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxM
     let (revision, resources) = {
         let cluster = &groups.cluster().replica.read().state;
         let revision = cluster.resources().of_kind(USER_LIMITS_KIND).map_or(0, |set| set.revision());
-        let is_due = cluster.format_version_in_use() >= formats::USER_LIMITS && applied < Some(revision);
+        let is_due = applied < Some(revision);
         is_due.then(|| (revision, cluster.resources().clone()))?
     };
     Some(InboxMaintenance::SetUserLimits { revision, limits: (groups.config().compile_user_limits)(resources) })

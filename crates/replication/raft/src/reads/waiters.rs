@@ -121,10 +121,6 @@ impl FeedSink for FanOutSink {
         self.0.iter().for_each(|sink| sink.on_skipped(partition, through, passed_epoch));
     }
 
-    fn needs_all_entries(&self) -> bool {
-        self.0.iter().any(|sink| sink.needs_all_entries())
-    }
-
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {
         self.0.iter().for_each(|sink| sink.on_progress(partition, position));
     }

@@ -25,7 +25,7 @@ use rollcall_inbox::Fill;
 use rollcall_retained::{
     RetainedCursor, RetainedListing, RetainedOperation, RetainedOutcome, TopicSelection, WritePosition, WriterKey,
 };
-use rollcall_types::{GroupId, Message, Owner, PartitionId, RetainedVersion, formats, partition_of};
+use rollcall_types::{GroupId, Message, Owner, PartitionId, RetainedVersion, partition_of};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -93,11 +93,8 @@ impl RetainedClient {
     }
 
     /// Begins a generation in all partitions. Every change after the return is newer than the versions of this
-    /// generation. Returns `None` before format 8, or if a partition is unavailable.
+    /// generation. Returns `None` if a partition is unavailable.
     pub async fn begin_generation(&self) -> Option<u64> {
-        if !self.groups.can_write_format(formats::RETAINED_VERSIONS) {
-            return None;
-        }
         // The first partition assigns the numbers, so that they are unique.
         let first = self.commit(PartitionId(0), RetainedOperation::NextGeneration).await;
         let Ok(RetainedOutcome::Generation(generation)) = first else { return None };
@@ -107,11 +104,8 @@ impl RetainedClient {
     }
 
     /// Makes the topic's partition reject the client's writes before this position. Fails with
-    /// [`RetainError::Outdated`] if the client has written at a later one. Does nothing before format 9.
+    /// [`RetainError::Outdated`] if the client has written at a later one.
     pub async fn advance_writer(&self, client_id: &str, topic: &str, to: WritePosition) -> Result<(), RetainError> {
-        if !self.groups.can_write_format(formats::RETAINED_WRITE_ORDER) {
-            return Ok(());
-        }
         let operation = RetainedOperation::AdvanceWriter(WriterKey::new(client_id, topic), to);
         self.commit(self.partition_of(topic), operation).await.and_then(require_applied)
     }
@@ -185,14 +179,12 @@ impl RetainedClient {
         if retained_bytes(&operation) > OPERATION_BYTES_MAX {
             return Err(RetainError::TooLarge);
         }
-        if self.groups.can_write_format(formats::RETAINED_ORIGINS) {
-            operation.set_origin(wall_clock().0, publisher);
-        }
+        operation.set_origin(wall_clock().0, publisher);
         Ok(operation)
     }
 
     fn prepare_write(&self, message: &Message, from: RetainedPublisher<'_>) -> Result<RetainedOperation, RetainError> {
-        let operation = match from.position.filter(|_| self.groups.can_write_format(formats::RETAINED_WRITE_ORDER)) {
+        let operation = match from.position {
             Some(position) => RetainedOperation::ordered(message, from.client_id, position),
             None => RetainedOperation::from_message(message),
         };
@@ -312,11 +304,8 @@ impl RetainedStore for RetainedClient {
 
     async fn candidate_partitions(&self, filter: &str) -> Option<Vec<PartitionId>> {
         let is_remote = |p| self.groups.readable_replica_of(PartitionId(p)).is_none();
-        // Earlier releases reject probes, and a node with all replicas sends its filters nowhere.
-        if !filter.contains(['+', '#'])
-            || !self.groups.can_write_format(formats::SCALE_OUT)
-            || !(0..self.groups.topology().partitions).any(is_remote)
-        {
+        // A node with all replicas sends its filters nowhere.
+        if !filter.contains(['+', '#']) || !(0..self.groups.topology().partitions).any(is_remote) {
             return None;
         }
         let serving = self.serving.load_full()?;

@@ -1,7 +1,6 @@
 //! The write path: turns a claim or a cluster change on any node into an entry in the leader's log.
 
 pub(crate) mod cluster_client;
-mod compat;
 pub(crate) mod encoded_size;
 pub(crate) mod entries;
 pub(crate) mod format_adoption;

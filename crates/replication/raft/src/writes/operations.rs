@@ -10,14 +10,14 @@ use crate::{
     groups::{Groups, proposer::ProposeResult},
     payload::{self, COMMAND_FORMAT_VERSION},
     replica::partition::version_of_outcomes,
-    writes::{compat::ClaimSupport, encoded_size::operation_bytes},
+    writes::encoded_size::operation_bytes,
 };
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_contracts::{ClaimError, ClaimGranted, mutants::Mutant, trace};
-use rollcall_presence::{Batch, ClaimDetails, Operation, Outcome, Refusal, WillReport};
+use rollcall_presence::{Batch, Claim, ClaimDetails, ClaimKind, Operation, Outcome, Refusal, WillReport};
 use rollcall_proto::{Kind, ProposeReply, ProposeRequest, propose_reply};
-use rollcall_types::{DisconnectReason, Epoch, GroupId, NodeId, OperationNumber, Owner, PartitionId, formats};
+use rollcall_types::{DisconnectReason, Epoch, GroupId, NodeId, OperationNumber, Owner, PartitionId};
 use std::{
     collections::VecDeque,
     sync::{
@@ -110,7 +110,7 @@ impl OperationQueue {
                 received.push(more);
             }
             waiting.extend(received.drain(..));
-            if must_enable_reports && self.groups.can_write_format(formats::SCALE_OUT) {
+            if must_enable_reports {
                 must_enable_reports = false;
                 self.outstanding.add();
                 waiting.push_front(QueuedOperation::Other(
@@ -118,7 +118,9 @@ impl OperationQueue {
                     oneshot::channel().0,
                 ));
             }
-            let operations = next_batch(&waiting, ClaimSupport::of(&self.groups));
+            let scale_out = self.groups.scale_out();
+            let with_history = scale_out.has_filtered_feeds() || scale_out.pattern_routes();
+            let operations = next_batch(&waiting, with_history);
             let count = operations.len();
             let batch = Batch { owner: self.owner, first: OperationNumber(next), operations };
             let mutant_since = Mutant::RetryUnderNewNumber.is_on().then(tokio::time::Instant::now);
@@ -253,7 +255,7 @@ pub(crate) fn encode_propose_reply(answer: ProposeResult) -> ProposeReply {
 }
 
 /// Returns the operations from the front of the queue that fit in one batch.
-fn next_batch(waiting: &VecDeque<QueuedOperation>, claim: ClaimSupport) -> Vec<Operation> {
+fn next_batch(waiting: &VecDeque<QueuedOperation>, with_history: bool) -> Vec<Operation> {
     let mut bytes = 0;
     let mut operations = Vec::new();
     for queued in waiting.iter().take(BATCH_OPERATIONS_MAX) {
@@ -261,7 +263,14 @@ fn next_batch(waiting: &VecDeque<QueuedOperation>, claim: ClaimSupport) -> Vec<O
             break;
         }
         let operation = match queued {
-            QueuedOperation::Claim(details, .., exempt) => claim.encode(details.clone(), exempt.as_deref()),
+            QueuedOperation::Claim(details, .., exempt) => Claim {
+                details: details.clone(),
+                kind: ClaimKind::Session,
+                with_history,
+                defer_except: exempt.as_deref().map(Box::from),
+                defer_without_will: true,
+            }
+            .encode(),
             QueuedOperation::Other(operation, _) => operation.clone(),
         };
         bytes += operation_bytes(&operation);
@@ -348,11 +357,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use rollcall_presence::ClaimKind;
     use rollcall_types::{ClientId, Message, MessageProperties, Protocol, QoS, Will};
-
-    const PLAIN: ClaimSupport =
-        ClaimSupport { kind: ClaimKind::Plain, with_history: false, can_defer: false, defer_without_will: false };
 
     fn waiting(count: usize, will_bytes: usize) -> VecDeque<QueuedOperation> {
         let message = Message {
@@ -380,9 +385,9 @@ mod tests {
 
     #[test]
     fn a_batch_is_bounded_by_count_and_by_bytes_and_holds_at_least_one() {
-        assert_eq!(next_batch(&waiting(BATCH_OPERATIONS_MAX * 2, 0), PLAIN).len(), BATCH_OPERATIONS_MAX);
-        let large = next_batch(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024), PLAIN);
+        assert_eq!(next_batch(&waiting(BATCH_OPERATIONS_MAX * 2, 0), false).len(), BATCH_OPERATIONS_MAX);
+        let large = next_batch(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024), false);
         assert!(!large.is_empty() && large.len() <= BATCH_BYTES_MAX / (64 * 1024) + 1, "{}", large.len());
-        assert_eq!(next_batch(&waiting(3, BATCH_BYTES_MAX), PLAIN).len(), 1);
+        assert_eq!(next_batch(&waiting(3, BATCH_BYTES_MAX), false).len(), 1);
     }
 }

@@ -27,7 +27,7 @@ use rollcall_presence::{
     ClaimDetails, ClientSummary, Location, Operation, ReissuedWill, ReplacedClaim, WatchChange, WillReport,
 };
 use rollcall_types::{
-    ClientId, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, Will, formats,
+    ClientId, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, Will,
 };
 use std::{
     collections::BTreeMap,
@@ -229,9 +229,6 @@ impl PresenceStore for PresenceClient {
     }
 
     async fn invalidate_location(&self, client_id: ClientId) -> bool {
-        if !self.groups.can_write_format(formats::SCALE_OUT) {
-            return true;
-        }
         let query = self.query(self.groups.partition_of(&client_id), PartitionQuery::Observers(client_id.clone()));
         let Ok(PartitionQueryResult::Observers(observers)) = query.await else { return false };
         let Some(observers) = observers else { return true };
@@ -253,19 +250,15 @@ impl PresenceStore for PresenceClient {
 
     async fn change_watches(&self, partition: PartitionId, incarnation: Incarnation, change: WatchChange) -> bool {
         let (reply, outcome) = oneshot::channel();
-        let is_queued = self.groups.can_write_format(formats::SCALE_OUT)
-            && self.serving.load_full().is_some_and(|serving| {
-                serving.incarnation == incarnation
-                    && serving
-                        .enqueue(partition, QueuedOperation::Other(Operation::ChangeWatches(change), reply))
-                        .is_ok()
-            });
+        let is_queued = self.serving.load_full().is_some_and(|serving| {
+            serving.incarnation == incarnation
+                && serving.enqueue(partition, QueuedOperation::Other(Operation::ChangeWatches(change), reply)).is_ok()
+        });
         is_queued && outcome.await == Ok(Ok(true))
     }
 
     async fn report_will(&self, partition: PartitionId, incarnation: Incarnation, report: WillReport) -> bool {
-        let is_adopted = self.groups.can_write_format(formats::SCALE_OUT);
-        let serving = self.serving.load_full().filter(|serving| is_adopted && serving.incarnation == incarnation);
+        let serving = self.serving.load_full().filter(|serving| serving.incarnation == incarnation);
         let Some(serving) = serving else { return false };
         let Some(queue) = serving.queues.get(usize::from(partition.0)) else { return false };
         // Wait for capacity, because a lost report would repeat the will.
@@ -314,28 +307,12 @@ impl PresenceStore for PresenceClient {
         epoch: Epoch,
         session_expiry_s: u32,
     ) -> Result<RecordFuture, ClaimError> {
-        if !self.groups.can_write_format(formats::GUARDED_CLAIMS) {
-            return Ok(Box::pin(std::future::ready(Ok(false))));
-        }
         self.submit(client_id, Operation::ChangeSessionExpiry { client_id: client_id.clone(), epoch, session_expiry_s })
     }
 
     async fn last_claim(&self, client_id: ClientId) -> Result<Option<ClientSummary>, StatusError> {
         match self.query(self.groups.partition_of(&client_id), PartitionQuery::Client(client_id)).await? {
             PartitionQueryResult::Client(client) => Ok(client.map(|(facts, _)| facts)),
-            _ => Err(StatusError::NoQuorum),
-        }
-    }
-
-    async fn previous_epoch(
-        &self,
-        client_id: ClientId,
-        claim: Epoch,
-    ) -> Result<Option<(PartitionId, Option<Epoch>)>, StatusError> {
-        let partition = self.groups.partition_of(&client_id);
-        match self.query(partition, PartitionQuery::Epochs(client_id)).await? {
-            PartitionQueryResult::Epochs(Some((last, previous))) if last == claim => Ok(Some((partition, previous))),
-            PartitionQueryResult::Epochs(_) => Ok(None),
             _ => Err(StatusError::NoQuorum),
         }
     }
@@ -353,14 +330,7 @@ impl PresenceStore for PresenceClient {
         epoch: Epoch,
         owner: Vec<u8>,
     ) -> Result<RecordFuture, ClaimError> {
-        if !self.groups.can_write_format(formats::SCALE_OUT) {
-            return Err(ClaimError::Unavailable);
-        }
         self.submit(client_id, Operation::ChangeWillOwner { client_id: client_id.clone(), epoch, will_owner: owner })
-    }
-
-    fn stores_will_owners(&self) -> bool {
-        self.groups.can_write_format(formats::WILL_OWNERS)
     }
 
     fn partition_count(&self) -> u16 {
@@ -384,10 +354,6 @@ impl PresenceStore for PresenceClient {
 
     fn request_feed(&self, partition: PartitionId, through: FeedPosition) {
         self.groups.feed_demands.request_index(partition, through.index);
-    }
-
-    fn request_unfiltered_feeds(&self) {
-        drop(self.groups.feed_demands.all_unfiltered());
     }
 
     fn local_claim_info(&self, client_id: &ClientId, epoch: Epoch) -> Option<LocalClaimInfo> {

@@ -141,8 +141,8 @@ impl Cluster {
         cluster
     }
 
-    /// A formed cluster whose nodes serve, and whose inbox groups have leaders.
-    pub(crate) async fn with_inboxes(count: u64, partitions: u16, replicas: u8) -> Cluster {
+    /// A cluster that is formed, and has adopted no format yet.
+    pub(crate) async fn formed(count: u64, partitions: u16, replicas: u8) -> Cluster {
         let cluster = Cluster::start(count, partitions, replicas).await;
         let member = |(id, name): (&NodeId, &NodeName)| BootstrapMember {
             id: *id,
@@ -169,7 +169,13 @@ impl Cluster {
             .propose_change(&ClusterChange::Form(Box::new(founding)), WITHIN)
             .await
             .unwrap();
-        cluster.node(1).replication.bootstrap_inbox_groups().await;
+        cluster
+    }
+
+    /// A formed cluster whose nodes serve, and whose inbox groups have leaders.
+    pub(crate) async fn with_inboxes(count: u64, partitions: u16, replicas: u8) -> Cluster {
+        let cluster = Cluster::formed(count, partitions, replicas).await;
+        cluster.node(1).replication.adopt_serving_format().await.unwrap();
         for group in InboxGroup::all(partitions) {
             for node in &cluster.topology.placement[&group.placement_partition()] {
                 let replica = || cluster.nodes[node].replication.groups().readable_inbox_replica(group);

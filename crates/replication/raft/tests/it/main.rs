@@ -9,6 +9,7 @@ mod releases;
 mod restoring;
 mod retained;
 mod retained_probes;
+mod serving_format;
 mod violations;
 
 use cluster::{Cluster, WITHIN, answered, claim, eventually, id};

@@ -51,11 +51,6 @@ impl PeerLiveness {
         self.unresponsive_since(owner).or(self.reported_at).filter(|_| !self.awaiting_first_report)
     }
 
-    /// Clears what is known about the peers, because the leader does not report unresponsive nodes.
-    pub fn disable_reports(&mut self) {
-        *self = PeerLiveness::default();
-    }
-
     #[must_use]
     pub fn reported_at(&self) -> Option<BootTime> {
         self.reported_at

@@ -158,21 +158,10 @@ impl LeaseTable {
     /// On the leader, `state` must include an entry from the current term; an older state may lack the latest periods
     /// without heartbeats or the lease duration. Propose the changes in the same term and do not forward them: a later
     /// leader may have extended a lease.
-    ///
-    /// `earlier_release` is this node's configured lease while members with an earlier release may be serving. Those
-    /// members take the lease duration from their configuration files, and the log must not contain entries that they
-    /// cannot read.
-    pub fn tick(
-        &mut self,
-        now: BootTime,
-        state: &ClusterState,
-        earlier_release: Option<LeaseTerms>,
-    ) -> Vec<ClusterChange> {
+    pub fn tick(&mut self, now: BootTime, state: &ClusterState) -> Vec<ClusterChange> {
         self.sync_silences(now, state);
         let Some(leading) = &mut self.leader_state else { return Vec::new() };
-        let longest = earlier_release.map_or(0, LeaseTerms::lease_ms).max(state.longest_lease_ms().into());
-        let Ok(terms) = LeaseTerms::new(u32::try_from(longest).unwrap_or(u32::MAX)) else { return Vec::new() };
-        let may_note = earlier_release.is_none();
+        let Ok(terms) = LeaseTerms::new(state.longest_lease_ms()) else { return Vec::new() };
         let may_expire = self.quorum.has_held_for(terms.retire_after_ms(), now);
 
         let mut heard = BTreeMap::new();
@@ -192,7 +181,7 @@ impl LeaseTable {
                 known.expired |= may_expire && silent_ms >= terms.retire_after_ms();
                 if known.expired {
                     found.push(ClusterChange::Retire { node, up_to: incarnation });
-                } else if noted.is_none() && silent_ms >= terms.unresponsive_after_ms() && may_note {
+                } else if noted.is_none() && silent_ms >= terms.unresponsive_after_ms() {
                     known.proposed_silence = state.silence_of(owner).ended + 1;
                     let silent_ms = u32::try_from(silent_ms).unwrap_or(u32::MAX);
                     found.push(liveness_change(LivenessChange::Silent {
@@ -200,16 +189,14 @@ impl LeaseTable {
                         number: known.proposed_silence,
                         silent_ms,
                     }));
-                } else if let Some(process) = known.process.filter(|_| may_note && state.process_of(owner).is_none()) {
+                } else if let Some(process) = known.process.filter(|_| state.process_of(owner).is_none()) {
                     found.push(liveness_change(LivenessChange::Identify { owner, process }));
                 }
             }
             heard.insert(node, known);
         }
         leading.heartbeats = heard;
-        if may_note {
-            found.extend(leading.next_lease_change(now, terms, state).map(liveness_change));
-        }
+        found.extend(leading.next_lease_change(now, terms, state).map(liveness_change));
         found
     }
 

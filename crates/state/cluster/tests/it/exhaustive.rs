@@ -190,7 +190,7 @@ impl Moment {
 
     fn tick(&mut self, who: usize) {
         let leader = &mut self.leaders[who];
-        let found = leader.table.tick(boot(self.now), &self.cluster, None);
+        let found = leader.table.tick(boot(self.now), &self.cluster);
         let Some(term) = leader.term else { return };
 
         let is_retirement = |change: &ClusterChange| matches!(change, ClusterChange::Retire { .. });
@@ -295,7 +295,7 @@ impl World {
         // Pretends to have led for long, and to have heard nothing.
         leader.table.became_leader(boot(moment.now - 9));
         for past in moment.now - 9..moment.now {
-            leader.table.tick(boot(past), &moment.cluster, None);
+            leader.table.tick(boot(past), &moment.cluster);
         }
     }
 

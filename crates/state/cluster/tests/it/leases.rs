@@ -78,7 +78,7 @@ impl World {
 
     /// What the leader finds at this time, without getting it into the log.
     fn look(&mut self, now: u64) -> Vec<ClusterChange> {
-        self.table.tick(BootTime(now), &self.state, self.earlier_release)
+        self.table.tick(BootTime(now), &self.state)
     }
 
     /// Looks every 100 ms; what is found is committed at once, up to the first retirement, whose time it returns.
@@ -382,7 +382,7 @@ proptest! {
                     tables[leader].became_leader(read(leader));
                 }
                 Happening::Ticked => {
-                    let found = tables[leader].tick(read(leader), &world.state, None);
+                    let found = tables[leader].tick(read(leader), &world.state);
                     for change in found {
                         if change == RETIRED {
                             retired_at = retired_at.or(Some(now));
@@ -391,7 +391,7 @@ proptest! {
                     }
                     for who in [0, 1] {
                         if who != leader {
-                            prop_assert_eq!(tables[who].tick(read(who), &world.state, None), []);
+                            prop_assert_eq!(tables[who].tick(read(who), &world.state), []);
                         }
                     }
                 }

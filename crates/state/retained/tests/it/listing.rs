@@ -1,7 +1,7 @@
 //! The lists and counts that operators see.
 
 use crate::world::{NO_LIMITS, WIDE, apply, batch, expiring, keeping, message, topics};
-use rollcall_retained::{PageLimits, RestoredMessage, RetainedListing, RetainedOrigin, RetainedState, TopicSelection};
+use rollcall_retained::{PageLimits, RetainedListing, RetainedOrigin, RetainedState, TopicSelection};
 use rollcall_types::ClusterTime;
 
 const NOW: ClusterTime = ClusterTime(0);
@@ -62,8 +62,6 @@ fn the_origin_is_listed_and_restored_but_neither_delivered_nor_charged() {
         restored.restore(NOW, messages);
         restored.list(ALL, None, NOW, WIDE).messages.remove(0).origin
     };
-    let mut messages: Vec<_> = state.into_restored(0).collect();
-    assert_eq!(restored_origin(messages.clone()), Some(RetainedOrigin { at_ms: 7, client_id: "é ".repeat(128) }));
-    messages.iter_mut().for_each(RestoredMessage::remove_origin);
-    assert_eq!(restored_origin(messages), None);
+    let messages: Vec<_> = state.into_restored(0).collect();
+    assert_eq!(restored_origin(messages), Some(RetainedOrigin { at_ms: 7, client_id: "é ".repeat(128) }));
 }

@@ -6,6 +6,5 @@ pub(crate) mod inbound;
 pub(crate) mod inbox;
 pub(crate) mod queue;
 pub(crate) mod session;
-pub(crate) mod stored;
 pub(crate) mod window;
 pub(crate) mod window_size;

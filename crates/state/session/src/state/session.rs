@@ -170,13 +170,6 @@ impl Session {
         self.barriers.as_ref().map_or(queued, |barriers| queued + barriers.usage())
     }
 
-    /// Returns true if a QoS 2 message from the client is still being dispatched, so that it is not yet known whether
-    /// it was accepted.
-    #[must_use]
-    pub fn is_dispatching(&self) -> bool {
-        self.inbound.is_dispatching()
-    }
-
     /// Returns true if the message that is being dispatched with this packet identifier arrived with the DUP flag.
     #[must_use]
     pub fn has_dup_flag(&self, packet_id: NonZeroU16) -> bool {
@@ -286,16 +279,6 @@ impl Session {
             }
         }
         orphans.extend(self.queue.iter().filter(|delivery| delivery.group.is_some()).cloned());
-        *self = Session::default();
-        orphans
-    }
-
-    /// Ends the local copy of a session that has moved to another node. `newest` is the number of messages that were
-    /// queued after the session was exported. Returns the shared-subscription messages among them, for delivery to
-    /// other group members.
-    pub fn end_after_handover(&mut self, newest: usize) -> Vec<Delivery> {
-        let known = self.queue.len().saturating_sub(newest);
-        let orphans = self.queue.iter().skip(known).filter(|delivery| delivery.group.is_some()).cloned().collect();
         *self = Session::default();
         orphans
     }

@@ -15,10 +15,6 @@ use std::{collections::VecDeque, num::NonZeroU16};
 /// The number of distinct packet identifiers.
 pub(crate) const PACKET_ID_COUNT: u64 = 65_535;
 
-/// The upper limit for message sequence numbers imported from another node, whose data may be corrupt. Valid sequence
-/// numbers never reach it.
-const SEQUENCE_MAX: u64 = u64::MAX / 2;
-
 /// When the list of in-flight messages becomes empty, its buffer is freed if its capacity exceeds this value.
 const IDLE_CAPACITY: usize = 8;
 
@@ -58,18 +54,6 @@ pub(crate) enum AckResult {
 }
 
 impl Window {
-    pub(crate) fn restore(mut in_flight: VecDeque<InFlightMessage>, next: u64) -> Self {
-        // Reduce the imported sequence numbers so that they cannot cause packet identifier collisions or integer
-        // overflow. Subtracting a multiple of 65 535 leaves the packet identifiers unchanged. After that, only corrupt
-        // data can reach `SEQUENCE_MAX`.
-        let oldest = in_flight.iter().map(|one| one.sequence).chain([next]).min().unwrap_or(next);
-        let turns = oldest - oldest % PACKET_ID_COUNT;
-        let within = |sequence: u64| sequence.saturating_sub(turns).min(SEQUENCE_MAX);
-        in_flight.iter_mut().for_each(|one| one.sequence = within(one.sequence));
-        let after = in_flight.iter().map(|one| one.sequence + 1).max().unwrap_or(0);
-        Window { in_flight, next: within(next).max(after), sent: 0 }
-    }
-
     pub(crate) fn next_sequence(&self) -> u64 {
         self.next
     }

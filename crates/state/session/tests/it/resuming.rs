@@ -2,10 +2,7 @@
 
 use crate::steps::{Machine, ROOM, at, connect, delivery, id, open, packet, publish, terms};
 use proptest::{collection::vec, prelude::*};
-use rollcall_session::{
-    Effect, Event, Limits, Outgoing, Packet, PublishOutcome, ReasonCode, Receipt, Session, SessionMessageMetadata,
-    SessionState,
-};
+use rollcall_session::{Effect, Event, Limits, Outgoing, Packet, PublishOutcome, ReasonCode, Receipt, Session};
 use rollcall_types::{Protocol, QoS};
 use std::{collections::BTreeSet, num::NonZeroU16};
 
@@ -82,25 +79,6 @@ fn a_publish_result_after_disconnect_is_sent_on_the_next_connection() {
 }
 
 #[test]
-fn a_publish_with_a_pending_result_is_not_migrated_as_received() {
-    let mut machine = open(Protocol::V5);
-    for (number, outcome) in [(5, None), (6, Some(PublishOutcome::Accepted { matched: true }))] {
-        packet(&mut machine, Packet::Publish(publish("a", QoS::ExactlyOnce, Some(number))));
-        assert!(machine.session.is_dispatching());
-        if let Some(outcome) = outcome {
-            machine.handle(
-                Event::Published { receipt: Receipt { packet_id: id(number), exactly_once: true }, outcome },
-                at(1),
-            );
-        }
-    }
-    assert_eq!(machine.session.export(at(1)).0.received, [id(6)]);
-    machine.session.finish_late_dispatch(id(5), true);
-    assert!(!machine.session.is_dispatching());
-    assert_eq!(machine.session.export(at(1)).0.received, [id(5), id(6)]);
-}
-
-#[test]
 fn a_connection_that_lost_its_session_to_a_later_one_does_nothing_to_it() {
     let mut connection = open(Protocol::V5).connection;
     let events =
@@ -138,8 +116,6 @@ enum Step {
     Reconnect {
         receive_maximum: u16,
     },
-    /// The session moves to another node.
-    Move,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -148,7 +124,6 @@ fn step() -> impl Strategy<Value = Step> {
         4 => qos.prop_map(Step::Offer),
         6 => prop::bool::weighted(0.8).prop_map(|answer_arrives| Step::Deliver { answer_arrives }),
         1 => (1..4u16).prop_map(|receive_maximum| Step::Reconnect { receive_maximum }),
-        1 => Just(Step::Move),
     ]
 }
 
@@ -195,7 +170,7 @@ fn exchange(machine: &mut Machine, client: &mut Client, answer_arrives: bool) ->
 
 proptest! {
     #[test]
-    fn any_interleaving_of_drops_reconnects_and_moves_delivers_qos_1_in_order_and_qos_2_exactly_once(
+    fn any_interleaving_of_drops_and_reconnects_delivers_qos_1_in_order_and_qos_2_exactly_once(
         steps in vec(step(), 0..120),
     ) {
         let mut machine = open(Protocol::V5);
@@ -215,14 +190,6 @@ proptest! {
                 Step::Reconnect { receive_maximum } => {
                     machine.session.detach();
                     machine.session.attach(terms(receive_maximum));
-                }
-                Step::Move => {
-                    let bytes = postcard::to_stdvec(&machine.session.export(at(0))).unwrap();
-                    let (state, marks): (SessionState, SessionMessageMetadata) = postcard::from_bytes(&bytes).unwrap();
-                    let (session, left_out) = Session::import(state, marks, ROOM, at(0));
-                    prop_assert_eq!(left_out, 0);
-                    machine.session = session;
-                    machine.session.attach(terms(3));
                 }
             }
         }

@@ -35,7 +35,6 @@ pub(super) fn translate(file: &TextFile, plan: &mut Plan) -> Result<(), String> 
             plan.report.skipped(&at, format!("rule {id}: {reason}"));
         }
     }
-    plan.before_format_8.report.skipped(&whole, "the rules need stored format 8; finish the upgrade first");
     Ok(())
 }
 

@@ -16,9 +16,9 @@ pub(crate) fn cluster(scenario: Option<&str>) -> Vec<Step> {
     vec![build(), run]
 }
 
-/// Runs the rolling upgrade scenario, starting from the earlier release's binary at `before`.
+/// Runs the upgrade scenarios, starting from the earlier release's binary at `before`.
 pub(crate) fn upgrade(before: &Path) -> Vec<Step> {
-    let mut steps = cluster(Some("a_rolling_upgrade_loses_nothing"));
+    let mut steps = cluster(Some("upgrade::"));
     if let Some(run) = steps.last_mut() {
         run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
         run.environment = vec![("ROLLCALL_BIN_BEFORE", before.display().to_string())];

@@ -2,7 +2,7 @@
 
 use crate::common::{assert_closed, call, cli, next_publish, outcome, parsed};
 use crate::inboxes::devices::{WITHIN, arrive, subscribed};
-use crate::rules::{api, assert_error, await_format_7, put_rule as put};
+use crate::rules::{api, assert_error, put_rule as put};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hmac::{Hmac, Mac};
 use rollcall_client::http::encode_segment;
@@ -183,7 +183,6 @@ fn assert_properties_reach_messages_and_wills(cluster: &Cluster) {
 #[test]
 fn device_identities_authenticate_and_survive_a_crash_and_a_restore() {
     let mut cluster = Cluster::start(options());
-    await_format_7(&cluster);
     tokens_of_every_encoder_log_in(&cluster);
     wrong_tokens_are_rejected_with_their_cause(&cluster);
     disabling_or_deleting_disconnects_the_device(&cluster);

@@ -11,7 +11,7 @@ use devices::{Devices, PROFILES, Profile, TIMEOUT};
 use meter::{MARK, Meter, Traffic};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::mqtt::Connection;
-use rollcall_test_cluster::{Cluster, Options, deadline, formats, open_files, tools};
+use rollcall_test_cluster::{Cluster, Options, deadline, open_files, tools};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -53,7 +53,6 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
         messages_per_second: 0,
         ..Options::alone("measures reply times")
     });
-    formats::await_format_8(&cluster);
     let bystander = find_bystander(&cluster);
     assert!(bystander.is_some() || nodes.is_some(), "the default cluster has no bystander");
     let hosts: Vec<usize> = (0..cluster.nodes.len()).filter(|node| Some(*node) != bystander).collect();

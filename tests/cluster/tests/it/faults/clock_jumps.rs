@@ -6,7 +6,7 @@ use crate::inboxes::devices::{WITHIN, next_packet};
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::mqtt::properties::{self, MESSAGE_EXPIRY, interval};
 use rollcall_test_cluster::mqtt::{Publish, Version};
-use rollcall_test_cluster::{Cluster, Options, deadline, formats, tools};
+use rollcall_test_cluster::{Cluster, Options, deadline, tools};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -57,7 +57,6 @@ fn mutes_blocks_tokens_spooled_messages_and_the_history_ignore_jumps() {
     node.set_variable("FAKETIME_CACHE_DURATION", "1");
     node.set_variable("FAKETIME_TIMESTAMP_FILE", file.to_str().unwrap());
     cluster.start_all();
-    formats::await_format_8(&cluster);
 
     let put = |path: &str, body| write(&cluster, "PUT", path, body);
     let mute_and_block = |expires_in_s: u32| {

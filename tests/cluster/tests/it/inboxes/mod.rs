@@ -5,7 +5,6 @@ mod changes;
 mod deaths;
 pub(crate) mod devices;
 mod exactly_once;
-mod founding;
 mod full_queues;
 mod measuring;
 mod membership;

@@ -1,8 +1,8 @@
 //! Membership changes finish: replacements one after the other, a member lost during a move, and the disk that a move frees.
 
-use super::devices::{Fleet, WITHIN, arrive, assert_gets, persistent, publish, resume, stop, subscribed};
+use super::devices::{Fleet, WITHIN, arrive, assert_gets, persistent, publish, resume, subscribed};
 use crate::common::{assert_hears, call, cli, outcome, parsed};
-use rollcall_test_cluster::config::{KEEP_WAY_BACK, OPERATOR};
+use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::mqtt::{Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 use serde_json::Value;
@@ -110,16 +110,4 @@ fn replicas_that_moved_away_are_erased_and_can_come_back() {
     let (mut reader, _) = arrive(&cluster, 2, &user_connect(Version::V311, "reader"));
     reader.subscribe("kept").unwrap();
     assert_hears(&mut reader, "kept", b"retained", WITHIN);
-}
-
-#[test]
-fn replicas_that_moved_while_a_rollback_was_possible_are_erased_after_a_restart() {
-    let mut cluster = Cluster::start(Options::keeping_way_back());
-    cluster.add_node("n4");
-    run(&cluster, &["join", "n4"]);
-    (0..4).for_each(|place| stop(&mut cluster, place));
-    assert_eq!(erased(&cluster), Vec::<String>::new());
-    cluster.nodes.iter_mut().for_each(|node| node.unset_variable(KEEP_WAY_BACK.0));
-    cluster.start_all();
-    await_erased(&cluster, 2);
 }

@@ -2,14 +2,13 @@
 
 use super::{WITHIN, get, http_target, put, take};
 use crate::common::{cli, outcome};
-use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, io::Write as _};
 
 #[test]
 fn one_command_sends_offline_alerts_to_a_webhook() {
     let (cluster, target) = (Cluster::start(Options::beside_others()), http_target());
-    await_format_8(&cluster);
     target.respond_with(|request| Some(if request.headers.contains_key("x-key") { 200 } else { 401 }));
     let run = |line: &str, code: i32, expected: &str| {
         let words: Vec<&str> = ["alerts"].into_iter().chain(line.split(' ')).collect();

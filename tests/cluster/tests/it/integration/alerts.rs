@@ -7,7 +7,6 @@ use crate::presence::event_streams::Watching;
 use crate::presence::events::{next_event, place, text, watcher};
 use rollcall_test_cluster::config::{OPERATOR, USER};
 use rollcall_test_cluster::event_stream::EventStream;
-use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::http::{basic, request};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Version};
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
@@ -74,7 +73,6 @@ fn cause_alerts(cluster: &Cluster) -> (Vec<Value>, Connection) {
 fn alerts_reach_each_channel_once_and_no_consumer_of_client_events() {
     // One node has no replica of the truck's partition, and gets a filtered feed.
     let cluster = Cluster::start(Options { nodes: 4, ..Options::beside_others() });
-    await_format_8(&cluster);
     put_everywhere(&cluster, "fleets/trucks", &json!({"client_ids": ["truck*", "rollcall*"]}));
     run_rollcall_pub(&cluster);
     let (sink, old_sink, http) = (http_target(), http_target(), cluster.nodes[0].addresses.http);

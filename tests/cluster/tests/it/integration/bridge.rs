@@ -7,7 +7,6 @@ use crate::access::audit::assert_audited;
 use crate::common::json_of;
 use crate::inboxes::devices::{WITHIN, next_packet};
 use crate::rules::{api, client::Client};
-use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::mqtt::{Connection, Publish, Version};
 use rollcall_test_cluster::{Options, deadline};
 use serde_json::{Value, json};
@@ -81,7 +80,6 @@ fn a_bridge_keeps_the_order_of_all_publishers_sends_retained_state_and_has_no_ec
 fn a_backlog_keeps_its_order_through_several_moves_and_a_failover() {
     let Some(mosquitto) = Mosquitto::start("moves of a backlog") else { return };
     let mut cluster = start(Options::beside_others());
-    await_format_8(&cluster);
     let mut reader = mosquitto.connect("reader");
     reader.subscribe_at("house/#", 1).unwrap();
     let mut publishers: Vec<_> = (0..PUBLISHERS).map(|n| Client::clean(&cluster, 0, &format!("device-{n}"))).collect();
@@ -113,7 +111,6 @@ fn a_backlog_keeps_its_order_through_several_moves_and_a_failover() {
 fn a_retried_dead_letter_is_retained_only_if_its_topic_has_not_changed() {
     let Some(mosquitto) = Mosquitto::start("retained dead letters") else { return };
     let cluster = start(Options::beside_others());
-    await_format_8(&cluster);
     let mut device = Client::clean(&cluster, 0, "device");
     device.publish(Publish::new("in/older", "older").at(1, 1).retained());
     let mut backend = mosquitto.connect("backend");

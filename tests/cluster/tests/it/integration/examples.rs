@@ -1,7 +1,7 @@
 //! Runs the manual's examples that need an external system, in the scenarios that start that system.
 
 use crate::common::outcome;
-use rollcall_test_cluster::{Cluster, binary, config::ADMIN, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, binary, config::ADMIN};
 use std::{fs, process::Command};
 
 /// Returns the first code block that contains `text` on a page about integrations.
@@ -15,7 +15,6 @@ pub(super) fn block(page: &str, text: &str) -> String {
 #[track_caller]
 pub(super) fn run(cluster: &Cluster, commands: &str, shown: &str, actual: &str) {
     assert!(commands.contains(shown), "the example does not use {shown}: {commands}");
-    await_format_8(cluster);
     let addresses = &cluster.nodes[0].addresses;
     let script = [r#"rollcall() { "$PROGRAM" "$@"; }; "#, commands].concat().replace(shown, actual);
     let output = Command::new("bash")

@@ -4,7 +4,7 @@ use super::{await_sink, connect, get, http_target, start, take};
 use crate::common::has_disks;
 use crate::inboxes::devices::WITHIN;
 use crate::rules::client::Client;
-use crate::rules::{await_format_7, put_rule as put};
+use crate::rules::put_rule as put;
 use rollcall_test_cluster::mqtt::Publish;
 use rollcall_test_cluster::{Cluster, Options, config::USER, deadline};
 use serde_json::json;
@@ -30,7 +30,6 @@ fn the_fullest_disk_limits_the_spools_on_every_node() {
         return;
     }
     let (cluster, target) = (Cluster::on_disks(Options::beside_others()), http_target());
-    await_format_7(&cluster);
     connect(&cluster, "out", r#"SELECT * FROM "t""#, &json!({"type": "http", "url": target.url()}));
     let await_limit = |mib: std::ops::Range<u64>| {
         await_sink(&cluster, "out", WITHIN, |status| {

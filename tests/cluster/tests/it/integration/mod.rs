@@ -22,16 +22,14 @@ mod troubleshooting;
 
 use crate::common::json_of;
 use crate::inboxes::devices::WITHIN;
-use crate::rules::{api, await_format_7, put_rule as put};
+use crate::rules::{api, put_rule as put};
 use rollcall_test_cluster::http_target::{HttpTarget, Request};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 use serde_json::{Value, json};
 use std::{net::Ipv4Addr, time::Duration};
 
 fn start(options: Options) -> Cluster {
-    let cluster = Cluster::start(options);
-    await_format_7(&cluster);
-    cluster
+    Cluster::start(options)
 }
 
 fn http_target() -> HttpTarget {

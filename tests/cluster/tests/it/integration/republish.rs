@@ -5,7 +5,6 @@ use crate::common::{cli, outcome};
 use crate::inboxes::devices::{WITHIN, arrive};
 use crate::rules::{api, client::Client};
 use rollcall_test_cluster::config::ADMIN;
-use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::mqtt::{Publish, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline};
 use serde_json::{Value, json};
@@ -261,7 +260,6 @@ fn an_imported_emqx_rule_republishes(cluster: &Cluster) {
 #[test]
 fn rules_republish_in_order_and_cycles_end() {
     let cluster = start(Options::beside_others());
-    await_format_8(&cluster);
     a_retained_backlog_of_several_publishers_keeps_its_order(&cluster);
     a_reserved_topic_is_a_dead_letter_whose_retry_replaces_no_newer_state(&cluster);
     a_failed_statement_leaves_a_dead_letter_that_is_never_published(&cluster);
@@ -282,7 +280,6 @@ fn a_slow_subscriber_delays_only_its_topic_and_loses_nothing_under_reject() {
     const STALL_TIMEOUT: Duration = Duration::from_secs(10);
     let variables = &[("ROLLCALL_LIMITS__QUEUE_FULL", "reject"), ("ROLLCALL_LIMITS__CLIENT_QUEUE_MESSAGES", "16")];
     let cluster = start(Options { variables, ..Options::beside_others() });
-    await_format_8(&cluster);
     let sink = to("out/${payload.to}", json!({"value": "${payload.n}"}));
     connect(&cluster, "out", "SELECT * FROM 'in'", &sink);
     let mut slow = Client::connect(&cluster, 2, &user_connect(Version::V311, "slow")).subscribed("out/slow", 1, &[]);
@@ -304,7 +301,6 @@ fn a_backlog_is_passed_by_other_topics_and_survives_an_idle_subscriber_and_an_ed
     const BACKLOG: usize = 600;
     let variables = &[("ROLLCALL_LIMITS__CLIENT_QUEUE_MESSAGES", "64"), ("ROLLCALL_LIMITS__CLIENT_INFLIGHT", "8")];
     let cluster = start(Options { variables, ..Options::beside_others() });
-    await_format_8(&cluster);
     let sink = |version: &str| {
         to("out/${payload.topic}", json!({"value": "${payload.n}", "user_properties": {"version": version}}))
     };

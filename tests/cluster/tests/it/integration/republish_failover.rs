@@ -3,7 +3,6 @@
 use super::{await_sink, connect, get, inbox_leader, start};
 use crate::inboxes::devices::WITHIN;
 use crate::rules::{client::Client, put_rule};
-use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::mqtt::Publish;
 use rollcall_test_cluster::{Options, deadline};
 use serde_json::json;
@@ -20,7 +19,6 @@ fn numbers(client: &mut Client, count: usize) -> Vec<usize> {
 #[test]
 fn qos_2_reaches_each_subscription_and_a_further_sink_exactly_once() {
     let mut cluster = start(Options::beside_others());
-    await_format_8(&cluster);
     let sink = |topic: &str, enabled: bool, ordered: bool| json!({"type": "republish", "topic": topic, "value": "${payload.n}", "qos": 2, "ordered": ordered, "enabled": enabled});
     connect(&cluster, "first", "FOREACH payload.list DO item AS n FROM 'in'", &sink("out", false, false));
     connect(&cluster, "further", "SELECT payload AS n FROM 'out'", &sink("end", false, true));

@@ -4,7 +4,7 @@ use super::{await_sink, connect, http_target, inbox_leader, lose_disk, put_every
 use crate::common::has_disks;
 use crate::inboxes::devices::{WITHIN, arrive, next_packet, subscribed};
 use crate::rules::client::Client;
-use crate::rules::{api, assert_logged, await_format_7, put_rule as put};
+use crate::rules::{api, assert_logged, put_rule as put};
 use rollcall_test_cluster::http_target::HttpTarget;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Publish, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline};
@@ -148,7 +148,6 @@ fn a_backlog_survives_a_power_loss_of_all_nodes() {
         return;
     }
     let (mut cluster, target) = (Cluster::on_disks(Options::default()), http_target());
-    await_format_7(&cluster);
     let count = fill(&cluster, &target);
     cluster.disks.iter().for_each(|disk| disk.cut_power());
     cluster.nodes.iter_mut().for_each(|node| node.kill());

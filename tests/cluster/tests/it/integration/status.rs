@@ -4,7 +4,6 @@ use super::{await_sink, connect, get, http_target, put, start};
 use crate::common::{cli, json_of, outcome};
 use crate::inboxes::devices::WITHIN;
 use rollcall_test_cluster::config::{ADMIN, USER};
-use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::http_target::HttpTarget;
 use rollcall_test_cluster::mqtt::{Connection, Version, properties, user_connect};
 use rollcall_test_cluster::{Cluster, Options, deadline, http};
@@ -75,7 +74,6 @@ fn one_node() -> Options {
 
 fn start_with_consumer() -> (Cluster, Consumer) {
     let (cluster, consumer) = (start(one_node()), Consumer { target: http_target(), statuses: Statuses::new() });
-    await_format_8(&cluster);
     connect(&cluster, "status", &format!("{STATUS_SQL} WHERE clientid <> 'format-probe'"), &consumer.sink(true));
     (cluster, consumer)
 }

@@ -2,7 +2,7 @@
 
 use super::{Checkout, finish, lossy_proxy, recorded_changes};
 use crate::common::{ALL, account_connect};
-use rollcall_test_cluster::{Cluster, deadline, formats::await_format_8, http_target::HttpTarget, mqtt::Version};
+use rollcall_test_cluster::{Cluster, deadline, http_target::HttpTarget, mqtt::Version};
 use std::{net::Ipv4Addr, sync::atomic::Ordering, time::Duration};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -137,7 +137,6 @@ impl World {
 #[test]
 fn a_serving_cluster_follows_its_manifest() {
     let (cluster, target) = (Cluster::beside_others(), HttpTarget::start(Ipv4Addr::LOCALHOST.into()));
-    await_format_8(&cluster);
     let mut world = World { cluster, checkout: Checkout::new(), target };
     world.a_wrong_file_names_its_line_and_changes_nothing();
     world.a_changed_secret_takes_effect();

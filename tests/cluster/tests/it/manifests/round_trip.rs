@@ -3,7 +3,7 @@
 
 use super::{Checkout, finish, recorded_changes};
 use crate::common::{ALL, account_connect, size};
-use rollcall_test_cluster::{Cluster, formats::await_format_8, mqtt::Version};
+use rollcall_test_cluster::{Cluster, mqtt::Version};
 use std::time::{Duration, Instant};
 
 const DEFAULT_USERS: usize = 12;
@@ -49,7 +49,6 @@ fn an_export_recreates_its_cluster_and_a_second_apply_changes_nothing() {
     };
 
     let original = Cluster::beside_others();
-    await_format_8(&original);
     let (_, without_passwords) = apply(&original, 0, "apply cluster.toml more.toml --without-passwords");
     let exported = export(&original, 1);
     assert_eq!(exported.matches("\ndevice").count(), users);
@@ -57,7 +56,6 @@ fn an_export_recreates_its_cluster_and_a_second_apply_changes_nothing() {
     drop(original);
 
     let copy = Cluster::beside_others();
-    await_format_8(&copy);
     let line = "apply exported.toml --prune --passwords passwords.csv";
     let (_, first) = apply(&copy, 0, line);
     for node in ALL {

@@ -2,7 +2,7 @@
 //! The publisher and the management calls use the same node.
 
 use crate::inboxes::devices::{WITHIN, arrive};
-use crate::rules::{api, await_format_7, client::Client, put_rule};
+use crate::rules::{api, client::Client, put_rule};
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::http::basic;
 use rollcall_test_cluster::http_target::HttpTarget;
@@ -186,7 +186,6 @@ fn block_rule(busy: &mut Busy<'_>, subscriber: &mut Client) {
 fn every_change_applies_to_the_next_message_of_a_busy_connection() {
     // Neither the quota nor a stall of the machine may cost a message.
     let cluster = Cluster::start(Options { messages_per_second: 0, lease_ms: 10_000, ..Options::beside_others() });
-    await_format_7(&cluster);
     let busy =
         &mut Busy { cluster: &cluster, connection: arrive(&cluster, 0, &user_connect(Version::V5, PUBLISHER)).0 };
     subscriptions(busy);

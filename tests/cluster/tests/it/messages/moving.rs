@@ -4,7 +4,7 @@ use crate::common::{account_connect, call, next_message, next_text};
 use rollcall_test_cluster::config::OPERATOR;
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Refused, Version, kind};
-use rollcall_test_cluster::{Cluster, Options, mqtt::user_connect};
+use rollcall_test_cluster::{Cluster, mqtt::user_connect};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -198,9 +198,4 @@ fn sessions_with_an_inbox_follow_their_clients() {
     let cluster = Cluster::beside_others();
     sessions_move(&cluster);
     another_account_neither_gets_nor_ends_a_session_that_waits_elsewhere(&cluster);
-}
-
-#[test]
-fn sessions_without_an_inbox_are_handed_over() {
-    sessions_move(&Cluster::start(Options::keeping_way_back()));
 }

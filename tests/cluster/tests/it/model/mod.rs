@@ -54,9 +54,6 @@ fn run_seed(seed: u64) {
 fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
     let mut cluster = operator::start_cluster(plan.queue_full);
     let nodes = cluster.nodes.len();
-    if plan.operations.iter().any(|one| matches!(one, Operation::Client(_, Action::SubscribeWhere { .. }))) {
-        crate::rules::await_format_7(&cluster);
-    }
     let driver::Outcome { violations, history, started } = driver::run(&mut cluster, plan);
     let mut operations = String::new();
     let rounds = rounds::split(&plan.operations).into_iter().zip(1_u32..);

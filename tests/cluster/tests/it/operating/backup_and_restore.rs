@@ -2,8 +2,8 @@
 
 use crate::common::{ALL, account_connect, assert_hears, call, cli, outcome};
 use crate::inboxes::devices::{assert_gets, persistent, publish, resume, subscribed};
+use crate::rules::HOT;
 use crate::rules::client::{Client, reading};
-use crate::rules::{HOT, await_format_7};
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version};
@@ -90,7 +90,6 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
     cluster.connect(0, "left").disconnect().unwrap();
     subscribed(&cluster, 0, &persistent(Version::V5, "away"), "queued", 2).disconnect().unwrap();
     publish(&cluster, 1, "queued", 2, 0..10);
-    await_format_7(&cluster);
     Client::persistent(&cluster, 0, "conditional").subscribed("boiler", 1, &[HOT]).disconnect();
     publish_cold_and_hot(&cluster, 1);
     for number in 0..5 {

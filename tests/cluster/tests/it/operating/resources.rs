@@ -68,11 +68,4 @@ fn resources_reach_every_node_survive_restart_and_restore_and_need_format_7() {
     restored.wait_ready();
     wait_until_all_list(&restored, &listed);
     assert_audited(&restored, "action=restore");
-    drop(restored);
-
-    let older = Cluster::start(Options::keeping_way_back());
-    assert_cli(&older, &["resources", "put", KIND, "b", file], 1, "restart them without cluster.keep_way_back");
-    assert_cli(&older, &["restore", backup], 1, "the backup contains resources in a stored format");
-    assert_eq!(get(&older, 0, KIND), json!({"items": []}));
-    older.connect(0, "still-served").ping().unwrap();
 }

@@ -2,7 +2,6 @@
 
 use crate::common::{cli, has_disks, outcome};
 use rollcall_test_cluster::config::ADMIN;
-use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::{Cluster, Options, deadline, http, metrics};
 use std::{
     fs,
@@ -74,7 +73,6 @@ fn a_full_volume_loses_old_backups_but_never_the_last(cluster: &Cluster) {
 fn the_backup_token_only_takes_backups_and_only_stored_ones_reset_the_age() {
     let variables = &[("ROLLCALL_AUTH__BACKUP_TOKEN", TOKEN)];
     let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, variables, ..Options::beside_others() });
-    await_format_8(&cluster);
     let (admin, data) = (cluster.nodes[0].addresses.admin, cluster.nodes[0].addresses.http);
     for (address, method, path, token) in [
         (admin, "POST", "/api/v1/backup", TOKEN),

@@ -1,7 +1,7 @@
 //! Subscriptions with a `$where` condition, across nodes.
 
 use super::client::{Client, number_of, payload, reading};
-use super::{HOT, IMPLEMENTATION_SPECIFIC_ERROR, add_subscription, api, assert_error, await_format_7, subscriptions};
+use super::{HOT, IMPLEMENTATION_SPECIFIC_ERROR, add_subscription, api, assert_error, subscriptions};
 use crate::common::{ALL, account_connect, json_of};
 use crate::inboxes::devices::{WITHIN, persistent};
 use rollcall_test_cluster::config::OPERATOR;
@@ -199,7 +199,6 @@ fn subscribers_receive_only_the_messages_that_pass_their_conditions() {
     let limits =
         &[("client_queue_messages", QUEUE_LIMIT), ("packet_bytes_max", 2 << 20), ("payload_bytes_max", 2 << 20)];
     let mut cluster = Cluster::start(Options { limits, ..Options::beside_others() });
-    await_format_7(&cluster);
     the_reference_examples_select_their_messages(&cluster);
     a_condition_applies_to_retained_messages(&cluster);
     a_condition_reads_the_payload_and_the_client_id_of_a_will(&cluster);

@@ -1,7 +1,7 @@
 //! Many distinct conditions that search a large payload.
 
+use super::assert_logged;
 use super::client::{Client, number_of, payload, reading};
-use super::{assert_logged, await_format_7};
 use rollcall_test_cluster::Cluster;
 use rollcall_test_cluster::mqtt::{Publish, Version, user_connect};
 use serde_json::json;
@@ -61,7 +61,6 @@ fn a_waiting_message_goes_to_the_subscriptions_of_its_arrival(cluster: &Cluster)
 #[test]
 fn expensive_conditions_delay_only_their_publisher_and_keep_its_order() {
     let cluster = Cluster::alone("measures delivery latency");
-    await_format_7(&cluster);
     // The conditions of shared subscriptions are evaluated before routing, the others on the subscriber's node.
     for (topic, filter, place) in [("local", "local", 0), ("remote", "remote", 2), ("shared", "$share/g/shared", 2)] {
         let search = |index| {

@@ -5,11 +5,10 @@ pub(crate) mod client;
 mod conditions;
 mod enhancement;
 mod expensive;
-pub(crate) mod format_gate;
 
 use crate::common::{json_of, parsed};
 use crate::inboxes::devices::WITHIN;
-use client::{Client, SENTINELS};
+use client::SENTINELS;
 use rollcall_test_cluster::config::ADMIN;
 use rollcall_test_cluster::http::{self, Response, basic};
 use rollcall_test_cluster::{Cluster, deadline};
@@ -17,20 +16,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 pub(crate) const HOT: &str = "payload.temp > 30";
-/// The SUBACK code for a condition that is invalid or not supported yet.
+/// The SUBACK code for a condition that is invalid.
 const IMPLEMENTATION_SPECIFIC_ERROR: u8 = 0x83;
-
-/// Waits until every node accepts conditions. A cluster may be ready shortly before it has adopted stored format 7.
-pub(crate) fn await_format_7(cluster: &Cluster) {
-    for place in 0..cluster.nodes.len() {
-        let mut probe = Client::clean(cluster, place, "format-probe");
-        deadline::until("the node accepts a condition", WITHIN, || match probe.try_subscribe("probe", 0, &[HOT]) {
-            (0, _) => Ok(()),
-            refusal => Err(format!("{refusal:?}")),
-        });
-        probe.disconnect();
-    }
-}
 
 /// Calls the management API as the admin, and retries while the node is unavailable. `Value::Null` is no body.
 pub(crate) fn api(cluster: &Cluster, place: usize, method: &str, path: &str, body: &Value) -> Response {
@@ -77,7 +64,6 @@ pub(crate) fn assert_error(response: &Response, status: u16, text: &str) {
 #[test]
 fn rules_enhance_messages_and_subscribe_clients() {
     let cluster = Cluster::beside_others();
-    await_format_7(&cluster);
     assert_logged(&cluster, "the cluster uses the newest stored format");
     enhancement::the_reference_example_enhances_every_kind_of_publish_once(&cluster);
     enhancement::the_lowest_priority_number_wins_and_user_properties_accumulate(&cluster);

@@ -1,5 +1,5 @@
 //! Devices that receive numbered messages on `devices/ID/#` while nodes are replaced. Their subscriptions become pattern
-//! routes once the cluster has adopted format 8.
+//! routes.
 //!
 //! Every acknowledged message must arrive. Only a clean session is excused, and only if its node closes the connection.
 
@@ -9,7 +9,7 @@ use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Version, user_co
 
 /// For each node, half of them persistent. A node announces a pattern only after its first 16 subscriptions.
 const DEVICES: usize = 48;
-/// A device reconnects after this many messages, so that it returns to its node and subscribes under the new format.
+/// A device reconnects after this many messages, so that it returns to its node.
 const MESSAGES_PER_CONNECTION: usize = 3;
 /// Rounds after the last replacement, in which each device reconnects and then receives a message.
 const FINAL_ROUNDS: usize = MESSAGES_PER_CONNECTION + 1;

@@ -3,19 +3,19 @@
 use rollcall_session::{
     AttachParams, Auth, AuthPurpose, Connect, Connection, Delivery, Effect, Event, Limits, Outgoing, OutgoingPublish,
     Packet, Publish, PublishOutcome, QueueLimits, ReasonCode, Receipt, RequestedSubscription, RetainHandling, Session,
-    SessionMessageMetadata, SessionState, Subscribe, SubscribeResult,
+    Subscribe, SubscribeResult,
 };
 use rollcall_test_fuzzing::Choices;
 use rollcall_types::{BootTime, Message, MessageProperties, Protocol, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 const ROOM: QueueLimits = QueueLimits { messages: 6, bytes: 2_000 };
 /// Identifiers that the client uses.
 const CLIENT_IDS: u8 = 6;
-/// Where packet identifiers begin: at their first turn, shortly before the second, and where only damage can put them.
-const SEQUENCES: [u64; 3] = [0, 65_530, u64::MAX];
+/// After this many messages, the packet identifiers are about to wrap around.
+const MESSAGES_BEFORE_WRAP: u32 = 65_530;
 /// MQTT 3 has no Receive Maximum towards the broker.
 const INBOUND_MAX_V3: usize = 65_535;
 
@@ -84,14 +84,13 @@ impl World {
         let receive_maximum = 1 + u16::from(choices.below(4)?);
         let limits = Arc::new(Limits { receive_maximum, ..Limits::default() });
         let client_max = 1 + u16::from(choices.below(4)?);
-        let next_sequence = SEQUENCES[usize::from(choices.below(3)?)];
-        let state = SessionState { expiry_s: 100, queue: vec![], in_flight: vec![], next_sequence, received: vec![] };
+        let is_about_to_wrap = choices.below(2)? == 1;
         let mut world = World {
             broken,
             protocol,
             connection: Connection::new(Arc::clone(&limits), 7, BootTime(0)),
             limits,
-            session: Session::import(state, SessionMessageMetadata::default(), ROOM, BootTime(0)).0,
+            session: Session::default(),
             now: BootTime(0),
             client_max,
             offered: 0,
@@ -104,8 +103,27 @@ impl World {
             owed: BTreeMap::new(),
             seen: BTreeSet::new(),
         };
+        if is_about_to_wrap {
+            static USED: OnceLock<Session> = OnceLock::new();
+            world.session = USED.get_or_init(|| world.session_about_to_wrap()).clone();
+        }
         world.open();
         Some(world)
+    }
+
+    fn session_about_to_wrap(&mut self) -> Session {
+        self.open();
+
+        let delivery = Delivery::new(Arc::new(message("used", QoS::AtLeastOnce)), QoS::AtLeastOnce, self.now);
+        for _ in 0..MESSAGES_BEFORE_WRAP {
+            self.session.offer(delivery.clone(), ROOM, self.now);
+            let sent = self.session.next_outgoing(self.now);
+            let Some(Outgoing::Publish(OutgoingPublish { packet_id: Some(id), .. })) = sent else { panic!("{sent:?}") };
+            self.handle(Event::Packet(Packet::PubAck(id)));
+        }
+
+        self.session.detach();
+        std::mem::take(&mut self.session)
     }
 
     /// Names of what happened, for the shape.
@@ -194,7 +212,7 @@ impl World {
 
     /// One step; false when the input is over.
     pub(crate) fn step(&mut self, choices: &mut Choices<'_>) -> Step {
-        let Some(kind) = choices.below(12) else { return Ok(false) };
+        let Some(kind) = choices.below(11) else { return Ok(false) };
         let mut next = |end: u8| choices.below(end).unwrap_or(0);
         match kind {
             0 | 1 => {
@@ -252,7 +270,6 @@ impl World {
                 let Some(id) = late.get(usize::from(next(8)) % late.len().max(1)) else { return Ok(true) };
                 self.late_verdict(*id, next(2) == 0)
             }
-            10 => self.travel(),
             _ => {
                 let kind = next(8);
                 self.other(kind, choices)
@@ -433,22 +450,6 @@ impl World {
             self.owed.insert(id, if accepted { ReasonCode::Success } else { ReasonCode::UnspecifiedError });
         }
         if answers == asked_again { Ok(true) } else { Err(format!("a late verdict for {id}: answered {answers}")) }
-    }
-
-    /// The session goes to another node, as bytes.
-    fn travel(&mut self) -> Step {
-        // Its node waits for the verdicts first.
-        if self.handing.values().any(|one| one.exactly_once) {
-            return Ok(true);
-        }
-        self.seen.insert("another node");
-        let bytes = postcard::to_stdvec(&self.session.export(self.now)).map_err(|error| error.to_string())?;
-        let (state, marks) = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
-        self.session = Session::import(state, marks, ROOM, self.now).0;
-        self.handing.clear();
-        self.begin_link();
-        self.open();
-        Ok(true)
     }
 
     /// What has nothing to do with messages.

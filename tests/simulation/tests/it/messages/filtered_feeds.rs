@@ -229,25 +229,3 @@ fn a_stream_has_no_gap_when_its_node_stops_and_resumes_filtering() {
         Ok(())
     });
 }
-
-#[test]
-fn an_in_memory_session_survives_a_rejected_claim_after_an_upgrade() {
-    let setup = Setup { lease_ms: 1000, old_format_node: Some(5), ..Setup::default() };
-    catches(Mutant::FeedFilteredDespiteSessions, setup, |c| {
-        let car = subscriber(c, 4, Connect::persistent("car"), "commands");
-        car.disconnect();
-        let backend = c.connect(1, Connect::clean("backend"));
-        c.publish(&backend, "commands", "unlock", AtLeastOnce);
-        c.restart(5);
-        begin_poll(c, 4, 1);
-        let lookups = c.lose(Calls::of(Kind::SessionHandover).from(2).to(4));
-        let rejected = c.begin_connect(2, Connect::persistent("car"));
-        c.until("the CONNECT is rejected", |_| rejected.is_closed());
-        c.release(lookups);
-        let began = c.now();
-        let car = c.connect(3, Connect::persistent("car"));
-        ensure(car.session_present(), "the session is lost")?;
-        ensure(c.now() - began < 2 * PROMPTLY_MS, "the lookup waited for a filtered poll")?;
-        c.expect_payloads(&car, &["unlock"])
-    });
-}

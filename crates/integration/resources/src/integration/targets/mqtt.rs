@@ -6,7 +6,7 @@ use crate::{
     integration::{Secret, TlsSettings},
     validate_resource_name,
 };
-use rollcall_types::{ClientId, check_topic_filter, check_topic_name, formats, is_disallowed_in_mqtt};
+use rollcall_types::{ClientId, check_topic_filter, check_topic_name, is_disallowed_in_mqtt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -306,7 +306,7 @@ impl MqttSinkSettings {
     /// Gives a new sink a single connection. A stored sink keeps its setting, and so its throughput.
     pub(crate) fn complete(body: &mut Map<String, Value>, write: &ResourceWrite<'_>) {
         const FIELD: &str = "single_connection";
-        let is_new = write.stored.is_empty() && write.format >= formats::CONNECTOR_SETTINGS;
+        let is_new = write.stored.is_empty();
         if body.get("type").is_some_and(|kind| kind == "mqtt")
             && body.get(FIELD).is_none_or(Value::is_null)
             && let Some(value) = write.stored.get(FIELD).and_then(Value::as_bool).or(is_new.then_some(true))

@@ -4,10 +4,9 @@
 
 use crate::{
     access::AccessEnforcer,
-    client_session::{ClientSession, SessionIdentity},
+    client_session::SessionIdentity,
     connection::{Connection, expiry::CredentialExpiries},
     diagnostics::denials::Denial,
-    permissions::Permissions,
     resources::Resources,
     wills::Wills,
 };
@@ -18,7 +17,7 @@ use rollcall_contracts::{
 };
 use rollcall_inbox::InboxMaintenance;
 use rollcall_session::CloseReason;
-use rollcall_types::{ClientId, Epoch, Subscription, formats};
+use rollcall_types::{ClientId, Epoch};
 use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     sync::Arc,
@@ -42,8 +41,6 @@ pub(super) struct Client {
 
 pub(super) enum Location {
     Connected(Arc<Connection>),
-    /// An offline session without an inbox.
-    Memory(Arc<ClientSession>),
     Inbox,
 }
 
@@ -115,7 +112,7 @@ impl ClientRefresher {
         let is_from_inbox = original.login.is_none();
         let is_outdated = is_from_inbox || !login.is_replicated();
         if is_outdated {
-            self.recheck_subscriptions(client, &identity);
+            self.recheck_subscriptions(client);
         }
         // The will must change before the connection closes, which triggers it.
         let is_will_current =
@@ -138,13 +135,9 @@ impl ClientRefresher {
         })
     }
 
-    fn recheck_subscriptions(&self, client: &Client, identity: &SessionIdentity) {
+    fn recheck_subscriptions(&self, client: &Client) {
         match &client.location {
             Location::Connected(connection) => self.access.update_subscriptions(connection),
-            Location::Memory(session) => {
-                let is_allowed = |one: &Subscription| self.access.admission.allows_offline(identity, &client.id, one);
-                self.access.subscriptions.update_suspensions(session, None, is_allowed);
-            }
             Location::Inbox => {}
         }
     }
@@ -167,11 +160,14 @@ impl ClientRefresher {
         let inboxes = &self.access.inboxes;
         let has_inbox = match &client.location {
             Location::Connected(connection) => connection.session.has_inbox(),
-            Location::Memory(_) => false,
             Location::Inbox => true,
         };
-        let Some(log) = inboxes.bootstrapped_log().filter(|_| has_inbox) else { return Some(false) };
-        let (bytes, mut has_written) = (log.supports(formats::LOGIN_REFRESH).then(|| identity.to_bytes(true))?, false);
+        if !has_inbox {
+            return Some(false);
+        }
+
+        let bytes = identity.to_bytes();
+        let mut has_written = false;
         for _ in 0..INBOX_ATTEMPTS {
             let session = inboxes.find_session(&client.id).await.ok()?;
             let Some(mut session) = session.filter(|session| session.epoch == client.epoch) else {
@@ -183,7 +179,7 @@ impl ClientRefresher {
                 (session.identity, has_written) = (bytes.clone(), true);
             }
             let suspended = inboxes.suspended_filters(&client.id).await.ok()?;
-            match self.access.required_changes(&**log, &session, &suspended, self.access.filter_at_delivery).pop() {
+            match self.access.required_changes(&session, &suspended, self.access.filter_at_delivery).pop() {
                 // A connection proposes its suspensions itself.
                 Some(_) if session.expires_in_ms.is_none() => tokio::time::sleep(INBOX_RETRY_DELAY).await,
                 Some(step @ InboxMaintenance::ChangeSuspensions(..)) => {

@@ -2,10 +2,7 @@
 //! client that disconnects meanwhile is not missed.
 
 use super::client::{Client, ClientRefresher, Failure, Location, Refreshed};
-use crate::{
-    client_session::SessionIdentity, inboxes::queries::query_sessions, peers::wire::RefreshRequest,
-    sessions::store::DetachedSession,
-};
+use crate::{client_session::SessionIdentity, inboxes::queries::query_sessions, peers::wire::RefreshRequest};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use rollcall_contracts::{AccountOrigin, ControlError, RefreshProgress};
@@ -69,24 +66,15 @@ impl Job {
             identity: SessionIdentity { account: connection.account.clone(), source: connection.source },
             location: Location::Connected(connection),
         });
-        let in_memory = access.sessions.detached.all().into_iter().filter_map(|DetachedSession(session)| {
-            let identity = session.identity().filter(|_| !session.has_inbox())?;
-            Some(Client {
-                id: session.client_id.clone(),
-                epoch: session.epoch(),
-                identity,
-                location: Location::Memory(session),
-            })
-        });
         let is_selected = |Client { id, identity, .. }: &Client| {
             identity.account.login.is_some() && selector.matches(id, &identity.account.username)
         };
-        connected.chain(in_memory).filter(is_selected).collect()
+        connected.filter(is_selected).collect()
     }
 
     async fn refresh_inboxes(&self, done: &BTreeSet<ClientId>) -> Result<(), ControlError> {
         let inboxes = &self.refresher.access.inboxes;
-        let Some(log) = inboxes.bootstrapped_log() else { return Ok(()) };
+        let Some(log) = inboxes.log() else { return Ok(()) };
         if let Some(client_id) = &self.request.selector.client_id {
             let found = inboxes.find_session(client_id).await?;
             self.refresh_all(self.offline_clients(found.as_slice(), done)).await;

@@ -11,7 +11,7 @@ use rollcall_contracts::{Loss, LossReason, LossSubject, UnservedGroup};
 use rollcall_inbox::{
     InboxMaintenance, InboxQueryResponse, InboxReadRequest, MemberCapacity, Query, Reader, SharedBacklog, Transfer,
 };
-use rollcall_types::{Destination, InboxGroup, LogIndex, formats};
+use rollcall_types::{Destination, InboxGroup, LogIndex};
 use std::sync::Arc;
 
 /// Maximum number of parked messages that one maintenance pass drops or offers to shared-subscription members without
@@ -71,10 +71,7 @@ impl GroupMaintainer {
             return;
         }
         // Suspended members have no route, but the backlog must be there when they resume.
-        if homes.is_empty()
-            && link.log.supports(formats::SUSPENDED_SUBSCRIPTIONS)
-            && may_have_members(link, &filter).await
-        {
+        if homes.is_empty() && may_have_members(link, &filter).await {
             return;
         }
         let is_node = |(home, _): &(Destination, bool)| !matches!(home, Destination::Inboxes(_));

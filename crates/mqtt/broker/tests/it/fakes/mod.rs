@@ -1,9 +1,11 @@
 //! Fake mechanisms: a lease to be ended, accounts, and those of the modules below.
 
+mod inboxes;
 mod others;
 mod retained;
 mod store;
 
+pub(crate) use inboxes::{FakeInboxes, PRESSED};
 pub(crate) use others::{FakeBoard, FakeOwners, FakePeers};
 pub(crate) use retained::FakeRetained;
 pub(crate) use store::FakeStore;

@@ -29,13 +29,14 @@ pub(crate) struct FakeStore {
     pub(crate) all_released: AtomicBool,
     /// The test ends a session whose claim is already released.
     pub(crate) expects_offline_expiry: AtomicBool,
-    pub(crate) stores_will_owners: AtomicBool,
     /// Claims belong to partition 0, whose feed the test delivers.
     pub(crate) has_feed: AtomicBool,
     /// Epochs of claims made on other nodes.
     pub(crate) elsewhere: Mutex<BTreeMap<ClientId, Epoch>>,
     /// The session that each claim names.
     pub(crate) session: Mutex<Option<Epoch>>,
+    /// If set, it replaces `session`: the first epoch of each persistent session.
+    tracked_sessions: Mutex<Option<BTreeMap<ClientId, Epoch>>>,
     /// What each claim displaces.
     pub(crate) displaced: Mutex<Option<ReplacedClaim>>,
     /// The history that each claim reports.
@@ -62,11 +63,11 @@ impl Default for FakeStore {
             abandoned: AtomicUsize::new(0),
             all_released: AtomicBool::new(true),
             expects_offline_expiry: AtomicBool::new(false),
-            stores_will_owners: AtomicBool::new(false),
             has_feed: AtomicBool::new(false),
             elsewhere: Mutex::default(),
             displaced: Mutex::default(),
             session: Mutex::default(),
+            tracked_sessions: Mutex::default(),
             history: Mutex::default(),
             keep_alives: Mutex::default(),
             keep_alive: Mutex::default(),
@@ -97,6 +98,23 @@ impl FakeStore {
     /// Claims from now on have epochs behind those of another node.
     pub(crate) fn skip_epochs(&self, to: u64) {
         self.next_epoch.store(to, Ordering::SeqCst);
+    }
+
+    /// Claims from now on begin and resume sessions by their clean start and expiry.
+    pub(crate) fn track_sessions(&self) {
+        *self.tracked_sessions.lock().unwrap() = Some(BTreeMap::new());
+    }
+
+    fn session_of(&self, claim: &ClaimDetails, epoch: Epoch) -> Option<Epoch> {
+        let mut tracked = self.tracked_sessions.lock().unwrap();
+        let Some(sessions) = tracked.as_mut() else { return *self.session.lock().unwrap() };
+
+        let previous = sessions.remove(&claim.client_id);
+        let session = if claim.clean_start { epoch } else { previous.unwrap_or(epoch) };
+        if claim.session_expiry_s > 0 {
+            sessions.insert(claim.client_id.clone(), session);
+        }
+        Some(session)
     }
 
     pub(crate) fn asked(&self) -> usize {
@@ -132,6 +150,7 @@ impl PresenceStore for FakeStore {
     async fn claim(&self, details: ClaimDetails) -> Result<ClaimGranted, ClaimError> {
         let mut held = self.held.subscribe();
         let epoch = Epoch(self.next_epoch.fetch_add(1, Ordering::SeqCst));
+        let session = self.session_of(&details, epoch);
         self.asked.lock().unwrap().push(details);
         let mut abandoned = Abandoned(self, false);
         held.wait_for(|held| !held).await.unwrap();
@@ -141,7 +160,7 @@ impl PresenceStore for FakeStore {
             None => Ok(ClaimGranted {
                 epoch,
                 displaced: *self.displaced.lock().unwrap(),
-                session: *self.session.lock().unwrap(),
+                session,
                 history: self.history.lock().unwrap().clone().map(Arc::new),
                 unconfirmed_wills: Vec::new(),
             }),
@@ -191,10 +210,6 @@ impl PresenceStore for FakeStore {
         Ok(Box::pin(async move { Ok(changes) }))
     }
 
-    fn stores_will_owners(&self) -> bool {
-        self.stores_will_owners.load(Ordering::SeqCst)
-    }
-
     async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError> {
         if let Some(answer) = self.status.lock().unwrap().clone() {
             return answer;
@@ -205,15 +220,6 @@ impl PresenceStore for FakeStore {
         let here = last.map(|place| Epoch(u64::try_from(place).unwrap() + 1));
         let epoch = elsewhere.get(&client_id).copied().max(here);
         Ok(OnlineStatus { online: false, partition: PartitionId(0), index: LogIndex(1), epoch, node: None })
-    }
-
-    async fn previous_epoch(
-        &self,
-        client_id: ClientId,
-        claim: Epoch,
-    ) -> Result<Option<(PartitionId, Option<Epoch>)>, StatusError> {
-        let elsewhere = self.elsewhere.lock().unwrap().get(&client_id).copied();
-        Ok((elsewhere < Some(claim)).then_some((PartitionId(0), elsewhere)))
     }
 
     async fn wait_for_releases(&self, _: Duration) -> bool {

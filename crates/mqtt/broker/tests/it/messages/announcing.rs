@@ -5,7 +5,7 @@ use crate::{
     world::{World, poll, requested},
 };
 use rollcall_broker::{BrokerConfig, Extensions, HeldClaim, PendingSubscribeResults, SubscribeProgress};
-use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
+use rollcall_session::{ReasonCode, SubscribeResult, UnsubscribeResult};
 use rollcall_types::{DisconnectReason, QoS};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -102,41 +102,15 @@ async fn a_failed_announcement_rolls_back_only_new_subscriptions() {
 }
 
 #[tokio::test]
-async fn a_rollback_for_an_ended_session_does_not_affect_its_successor() {
+async fn the_member_count_follows_the_connected_members() {
     let (world, board) = with_board(BrokerConfig::default());
-    let known = board.others();
-    let first = world.connect_for("c", true, 60).await;
-    let answers = later(&world, &first, &["a"]);
-    let second = world.connect_for("c", false, 60).await;
-    assert!(second.session_present());
-    known.send_replace(Some(false));
-    answers.await;
-    assert_eq!(board.told(), ["+a"], "the session goes on with it");
-    let requested = RequestedSubscription { qos: QoS::AtLeastOnce, ..requested("a") };
-    known.send_replace(Some(true));
-    let SubscribeProgress::Later(again) =
-        world.broker.subscriber.subscribe(second.connection(), None, &[], &[(requested, None)])
-    else {
-        panic!("nobody was waited for")
-    };
-    assert_eq!(again.await, [SubscribeResult::Granted { qos: QoS::AtLeastOnce, is_new: false }]);
-}
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
 
-#[tokio::test]
-async fn the_member_count_uses_connected_members_or_all_if_none_is_connected() {
-    let (world, board) = with_board(BrokerConfig::default());
-    let (a, b) = (world.connect_for("a", true, 60).await, world.connect_for("b", true, 60).await);
     world.subscribe(&a, "$share/g/x");
-    world.subscribe(&a, "plain");
     world.subscribe(&b, "$share/g/x");
-    assert_eq!(board.told(), ["$share/g/x 1", "+plain", "$share/g/x 2"]);
+    assert_eq!(board.told(), ["$share/g/x 1", "$share/g/x 2"]);
+
     a.release(DisconnectReason::ConnectionLost);
     assert_eq!(board.told(), ["$share/g/x 1"]);
-    b.release(DisconnectReason::ConnectionLost);
-    assert_eq!(board.told(), ["$share/g/x 2 away"]);
-    let back = world.connect_for("a", false, 60).await;
-    assert!(back.session_present());
-    assert_eq!(board.told(), ["$share/g/x 1"]);
-    drop(world.connect("b").await);
-    assert_eq!(board.told(), ["$share/g/x 1"], "its session is over");
 }

@@ -69,9 +69,7 @@ async fn a_subscription_keeps_its_route_when_it_is_replaced_or_folding_stops() {
 async fn a_subscription_that_a_lookup_could_miss_gets_its_own_route() {
     let Fleet { world, board, unfolded, .. } = fleet().await;
     world.subscribe(&unfolded[0], "d/other");
-    let in_memory = world.connect_for("a", true, 60).await;
-    world.subscribe(&in_memory, "d/a");
     *world.store.history.lock().unwrap() = None;
     let _without_history = device(&world, "b").await;
-    assert_eq!(board.told(), ["+d/other", "+d/a", "+d/b"]);
+    assert_eq!(board.told(), ["+d/other", "+d/b"]);
 }

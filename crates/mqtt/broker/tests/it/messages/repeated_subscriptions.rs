@@ -58,9 +58,3 @@ async fn a_subscription_that_is_removed_during_the_check_is_written_again() {
     drop(held);
     assert_eq!(log.counts().offline_subscriptions, 1);
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_cluster_with_an_earlier_release_commits_every_subscribe() {
-    let (world, held, _tasks) = resumed(&Arc::new(FakeInboxes::before_format_8())).await;
-    assert!(poll(&mut begin(&world, &held, stored())).is_pending());
-}

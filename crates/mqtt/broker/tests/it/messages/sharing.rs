@@ -34,7 +34,7 @@ async fn publish(world: &World, from: &HeldClaim, topic: &str) -> PublishOutcome
 
 /// A member whose queue takes no more.
 async fn full_member(world: &World) -> HeldClaim {
-    let member = world.connect_for("member", true, 60).await;
+    let member = world.connect("member").await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
     world.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
     member
@@ -146,7 +146,7 @@ async fn the_lease_is_checked_after_the_last_delivery_attempt() {
 #[tokio::test]
 async fn messages_of_the_last_local_member_move_to_other_nodes() {
     let world = World::default();
-    let member = world.connect_for("member", true, 60).await;
+    let member = world.connect("member").await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
     for qos in [QoS::AtLeastOnce, QoS::AtMostOnce] {
         world.broker.delivery.deliver_local(message_at("s", qos));
@@ -154,9 +154,6 @@ async fn messages_of_the_last_local_member_move_to_other_nodes() {
     *world.peers.homes.lock().unwrap() = vec![(Destination::Local, false), (peer(2), true)];
     let mut finding = Box::pin(world.broker.shared.clone().dispatch_orphans());
     member.release(DisconnectReason::ConnectionLost);
-    assert!(poll(&mut finding).is_pending());
-    assert_eq!(dispatched(&world), [0; 0], "the session is kept");
-    drop(world.connect("member").await);
     let found = async {
         tokio::select! {
             () = &mut finding => panic!("it goes on"),
@@ -242,7 +239,7 @@ async fn the_hash_strategy_uses_one_fallback_for_an_offline_or_full_member() {
     let config =
         BrokerConfig { shared_strategy: Strategy::HashOfClient, client_queue_messages: 1, ..BrokerConfig::default() };
     let world = World::new(config);
-    let (a, b) = (world.connect_for("a", true, 60).await, world.connect_for("b", true, 60).await);
+    let (a, b) = (world.connect("a").await, world.connect("b").await);
     for member in [&a, &b] {
         world.subscribe_at(member, GROUP, QoS::AtLeastOnce);
     }

@@ -20,7 +20,7 @@ const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 /// A world in which a queue of more than four messages presses, and eight fill it.
 async fn world() -> (World, HeldClaim, HeldClaim) {
     let world = World::new(BrokerConfig { client_queue_messages: 8, ..BrokerConfig::default() });
-    let consumer = world.connect_for("consumer", true, 60).await;
+    let consumer = world.connect("consumer").await;
     world.subscribe_at(&consumer, "t", QoS::AtLeastOnce);
     let publisher = world.connect("publisher").await;
     (world, consumer, publisher)
@@ -124,16 +124,12 @@ async fn a_timeout_without_progress_marks_the_consumer_as_stalled() {
 }
 
 #[tokio::test]
-async fn an_offline_or_disconnecting_client_causes_no_backpressure() {
+async fn a_disconnecting_client_causes_no_backpressure() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     let mut waiting = slowed(&world, &publisher);
     consumer.release(DisconnectReason::ConnectionLost);
     assert_eq!(poll(&mut waiting), Poll::Ready(ACCEPTED));
-    publish(&world, &publisher, 10);
-    let back = world.connect_for("consumer", false, 60).await;
-    assert_eq!(deliveries(back.connection()).len(), 8);
-    back.release(DisconnectReason::Normal);
 }
 
 #[tokio::test]

@@ -19,17 +19,16 @@ async fn publish(log: &FakeInboxes, to: Recipients) {
 }
 
 #[tokio::test]
-async fn a_denied_subscription_resumes_from_format_8_on_and_is_removed_before() {
-    for (log, queued) in [(FakeInboxes::default(), 1), (FakeInboxes::before_format_8(), 0)] {
-        let log = Arc::new(log);
-        let (world, _tasks) = node_with(BrokerConfig::default(), &log).await;
-        let reader = world.connect_for("reader", false, 60).await;
-        subscribe_in_inbox(&world, &reader, "t").await;
-        for (forbidden, expected) in [("t", 0), ("other", queued)] {
-            forbid(&world, forbidden).await;
-            publish(&log, Recipients { plain: true, ..Recipients::default() }).await;
-            assert_eq!(log.counts().messages, expected);
-        }
+async fn a_denied_subscription_resumes_when_it_is_allowed_again() {
+    let log = Arc::new(FakeInboxes::default());
+    let (world, _tasks) = node_with(BrokerConfig::default(), &log).await;
+    let reader = world.connect_for("reader", false, 60).await;
+    subscribe_in_inbox(&world, &reader, "t").await;
+
+    for (forbidden, expected) in [("t", 0), ("other", 1)] {
+        forbid(&world, forbidden).await;
+        publish(&log, Recipients { plain: true, ..Recipients::default() }).await;
+        assert_eq!(log.counts().messages, expected);
     }
 }
 

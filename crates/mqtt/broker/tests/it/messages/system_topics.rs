@@ -1,12 +1,13 @@
 //! `$SYS`: values for those who subscribe to them.
 
-use crate::world::{World, deliveries, message};
+use super::inbox_group::node_with_sessions;
+use crate::world::{deliveries, message};
 use rollcall_types::DisconnectReason;
 use std::collections::BTreeMap;
 
 #[tokio::test]
 async fn a_subscriber_gets_the_values_at_once_and_then_again_and_others_get_nothing() {
-    let world = World::default();
+    let (world, _tasks) = node_with_sessions().await;
     let (a, b) = (world.connect("a").await, world.connect("b").await);
     world.connect_for("away", false, 100).await.release(DisconnectReason::Normal);
     world.subscribe(&b, "#");

@@ -78,7 +78,7 @@ impl InboxRoutes {
             let mut following = Vec::new();
             for ((&group, local_progress), known) in self.local_progress.iter().zip(self.cluster_progress.values()) {
                 following.push(WhenWoken::new(async move {
-                    groups.until_inboxes_bootstrapped().await;
+                    groups.until_serving_format().await;
                     let rounds = PropagationCheck { groups, read_points, group, local_progress };
                     tokio::join!(
                         follower::follow(groups, group, local_progress, sink),
@@ -115,7 +115,7 @@ impl InboxRouteProgress for InboxRoutes {
             let done = self.catch_up.wait_until_done();
             return Some(Box::pin(async move { timeout(CATCH_UP_TIMEOUT, done).await == Ok(true) }));
         }
-        if !self.groups.inboxes_bootstrapped() {
+        if !self.groups.has_serving_format() {
             return None;
         }
         // A drained node may still lead a group and publish wills and events. SUBACKs do not wait for it to apply route

@@ -52,7 +52,7 @@ async fn four() -> Cluster {
     assert_eq!(outsider.me(), NodeId(4));
     let mut handles = cluster.nodes.values().map(|node| node.replication.groups().cluster().handle());
     handles.find(|handle| handle.is_leader()).unwrap().add_learner(NodeId(4)).await.unwrap();
-    soon(outsider.until_inboxes_bootstrapped()).await;
+    soon(outsider.until_serving_format()).await;
     cluster
 }
 

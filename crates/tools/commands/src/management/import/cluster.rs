@@ -71,14 +71,6 @@ impl Cluster {
         item_result(self.send(method, path, body))
     }
 
-    /// Returns false if the cluster has not adopted format 8, or the node runs an earlier release. The dry run stores
-    /// nothing and opens no connection.
-    pub(super) fn accepts_bridge_fields(&self) -> Result<bool, Failure> {
-        let sink = json!({"type": "mqtt", "url": "mqtt://localhost", "exact_client_id": true, "dry_run": true});
-        item_result(self.unreported().send(Method::Put, "sinks/import-format-check", &sink))
-            .map(|result| result.is_ok())
-    }
-
     /// Deletes one item, except in a dry run.
     pub(super) fn delete(&self, path: &str) -> Result<ItemResult, Failure> {
         if self.dry_run {

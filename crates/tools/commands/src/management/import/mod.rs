@@ -93,8 +93,7 @@ fn algorithm(name: &str, arguments: &EmqxArguments) -> Result<Algorithm, String>
 fn import(mut plan: Plan, conflicts: &ConflictArguments, target: &TargetArguments) -> Result<(), Failure> {
     let mut summary = Summary::new(std::mem::take(&mut plan.report), plan.configuration.take());
     let result = match Cluster::connect(target)? {
-        Some(cluster) => plan::fit_to_format(&cluster, &mut plan, &mut summary)
-            .and_then(|()| plan::apply(&cluster, &plan, conflicts, &mut summary)),
+        Some(cluster) => plan::apply(&cluster, &plan, conflicts, &mut summary),
         None => {
             plan::count_valid(&plan, &mut summary);
             Ok(())

@@ -20,16 +20,6 @@ pub(super) fn count_valid(plan: &Plan, summary: &mut Summary) {
     plan.resources.iter().for_each(|resource| summary.count(resource.kind, "valid", 1));
 }
 
-/// Replaces the bridges with simpler ones if the cluster cannot store them yet.
-pub(super) fn fit_to_format(cluster: &Cluster, plan: &mut Plan, summary: &mut Summary) -> Result<(), Failure> {
-    if !plan.resources.is_empty() && !cluster.accepts_bridge_fields()? {
-        let fallback = std::mem::take(&mut plan.before_format_8);
-        plan.resources = fallback.resources;
-        summary.report.append(fallback.report);
-    }
-    Ok(())
-}
-
 pub(super) fn apply(
     cluster: &Cluster,
     plan: &Plan,

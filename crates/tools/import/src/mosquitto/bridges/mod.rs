@@ -1,7 +1,6 @@
 //! Translates a Mosquitto bridge: `in` topics become an MQTT source, and `out` topics rules and an MQTT sink that uses the
 //! source's connection.
 
-mod format_7;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -33,13 +32,6 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
     let packet_limit = number(settings, "bridge_max_packet_size", &mut plan.report).filter(|bytes| *bytes > 0);
     // A sink or source holds pending messages, so its name must not depend on the other lines of the file.
     let name = unique_name(&bridge.value, plan);
-    format_7::translate(
-        (&bridge.at, name.as_str()),
-        &connection,
-        is_bridge,
-        (&outgoing, &incoming),
-        &mut plan.before_format_8,
-    );
     let mut add = |kind, name, body| plan.resources.push(Resource { at: bridge.at.clone(), kind, name, body });
     // The first resource owns the connection, so it gets the notification.
     let mut body_for = |routes: &Routes| {

@@ -69,25 +69,6 @@ fn a_sink_for_one_prefix_belongs_to_an_earlier_import() {
 }
 
 #[test]
-fn before_format_8_a_bridge_has_only_the_names_and_fields_of_format_7() {
-    let config = "connection hq\naddress hq\nclientid gate\nkeepalive_interval 30\n\
-                  topic up/# out 1 \"\" site/1/\ntopic cmd/# in\ntopic # in 1 a/ b/\n";
-    let fallback = import(config).before_format_8;
-    let names: Vec<_> = fallback.resources.iter().map(|resource| resource.name.as_str()).collect();
-    assert_eq!(names, ["bridge-hq.out-ec8ff318", "bridge-hq.out-ec8ff318.1", "bridge-hq.in.1"]);
-    let sink = json!({
-        "type": "mqtt", "url": "mqtt://hq:1883", "version": "3.1.1", "topic": "site/1/${topic}", "when_full": "drop",
-    });
-    let source = json!({
-        "type": "mqtt", "url": "mqtt://hq:1883", "version": "3.1.1", "topic": "${topic}", "filters": ["cmd/#"],
-        "bridge": true,
-    });
-    assert_eq!(fallback.resources[0].body, sink);
-    assert_eq!(fallback.resources[2].body, source);
-    assert_eq!(fallback.report.findings()[1].reason, "bridging b/# needs stored format 8");
-}
-
-#[test]
 fn an_out_line_cancels_an_earlier_subscription_to_its_remote_filter() {
     let config = "connection hq\naddress hq\ntopic b out\ntopic a in\ntopic b in\ntopic a out 1 site/\n";
     let plan = import(config);
@@ -98,10 +79,9 @@ fn an_out_line_cancels_an_earlier_subscription_to_its_remote_filter() {
 }
 
 #[test]
-fn further_addresses_become_fallbacks_from_format_8() {
+fn further_addresses_become_fallbacks() {
     let plan = import("connection hq\naddresses a b:1884 c\ntopic t both\n");
     for resource in &plan.resources[..2] {
         assert_eq!(resource.body["fallback_urls"], json!(["mqtt://b:1884", "mqtt://c:1883"]));
     }
-    assert_eq!(plan.before_format_8.resources[0].body.get("fallback_urls"), None);
 }

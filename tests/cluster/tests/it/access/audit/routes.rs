@@ -4,7 +4,7 @@ use super::records;
 use crate::common::parsed;
 use crate::rules::api;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rollcall_test_cluster::{Cluster, Options, formats::await_format_8, http_target::HttpTarget};
+use rollcall_test_cluster::{Cluster, Options, http_target::HttpTarget};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
@@ -143,7 +143,6 @@ fn requests(cluster: &Cluster, target: &HttpTarget) -> String {
 fn every_write_route_leaves_a_record_or_is_a_named_exception() {
     let target = HttpTarget::start(Ipv4Addr::LOCALHOST.into());
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
-    await_format_8(&cluster);
     let mut unchecked = write_routes(&cluster);
     for (route, reason) in NOT_AUDITED {
         assert!(unchecked.remove(*route), "{route} ({reason}) is not a route");

@@ -20,7 +20,6 @@ use rollcall_test_cluster::mqtt::{Connect, Connection, Identity, Refused, Versio
 use rollcall_test_cluster::{
     Cluster, Options,
     config::{Addresses, USER},
-    formats::await_format_8,
     http,
     http_target::HttpTarget,
     ports,
@@ -150,7 +149,6 @@ fn start(source: Source<'_>, patterns: &[String], folder: &std::path::Path) -> (
     );
     put_rule(&cluster, "policies/connect", &json!({"effect": "allow", "actions": ["connect"]}));
     assert!(api(&cluster, 0, "DELETE", "policies/all-others-may", &Value::Null).status < 300);
-    await_format_8(&cluster);
     put_rule(&cluster, "device-identities/reserved", &json!({}));
     let (addresses, login) = (cluster.nodes[0].addresses, source.grant(&cluster, patterns));
     (cluster, Sender { addresses, mqtts, https, authority: ca.pem(), certificate: identity(&ca, "meter"), login })

@@ -5,7 +5,7 @@
 use super::{LATENESS_MAX, Ms, await_count, delete, get, now, put, recorder::Recorder, three_nodes, wait_until};
 use crate::common::{cli, outcome};
 use crate::fleet::{manage, scale, usage};
-use rollcall_test_cluster::{Cluster, Options, config::USER, deadline, formats::await_format_8, open_files};
+use rollcall_test_cluster::{Cluster, Options, config::USER, deadline, open_files};
 use serde_json::json;
 use std::{
     collections::HashSet,
@@ -81,7 +81,6 @@ fn cluster_with(records: usize) -> Cluster {
     if let Some(file) = backup.as_deref().filter(|file| Path::new(file).exists()) {
         let cluster = Cluster::awaiting_restore(Options::server_defaults());
         println!("restoring the records: {:.2?}", time(|| manage(&cluster, &["restore", file])));
-        await_format_8(&cluster);
         assert_eq!(get(&cluster, 0, PAGES[0])["total"], records, "{file} has another number of records");
         return cluster;
     }

@@ -9,7 +9,7 @@ mod survival;
 
 use super::{default_cluster, manage};
 use crate::common::json_of;
-use rollcall_test_cluster::{Cluster, config::ADMIN, deadline, formats::await_format_8, http};
+use rollcall_test_cluster::{Cluster, config::ADMIN, deadline, http};
 use serde_json::Value;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -31,9 +31,7 @@ fn wait_until(time: Ms) {
 }
 
 fn three_nodes() -> Cluster {
-    let cluster = default_cluster(3);
-    await_format_8(&cluster);
-    cluster
+    default_cluster(3)
 }
 
 /// Sends a management request, and retries while the node is unavailable.

@@ -2,7 +2,7 @@
 
 use super::{Ms, TIMEOUT, await_count, get, now, put, wait_until};
 use crate::messages::http_publish::publish;
-use rollcall_test_cluster::{Cluster, deadline, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, deadline};
 use serde_json::json;
 
 const INTERVAL: Ms = 400;
@@ -22,7 +22,6 @@ fn repeat_until_alerts(cluster: &Cluster, expected: usize, action: impl Fn(usize
 #[test]
 fn reconnects_hide_no_silence_and_any_publish_ends_it() {
     let cluster = Cluster::beside_others();
-    await_format_8(&cluster);
     put(&cluster, "fleets/meters", &json!({"client_ids": ["meter"]}));
     put(&cluster, "alert-rules/quiet", &json!({"fleet": "meters", "kind": "silent", "for_s": 2}));
     repeat_until_alerts(&cluster, 1, |node| cluster.try_connect(node, "meter").ok().map(drop));

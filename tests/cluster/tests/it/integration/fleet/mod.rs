@@ -10,7 +10,6 @@ use super::{await_sink, get};
 use crate::fleet::bench::{Bench, CONNECTED};
 use crate::fleet::scale;
 use monitor::Monitor;
-use rollcall_test_cluster::formats::await_format_8;
 use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline};
 use sinks::{ALL, HEALTHY, Kind, Sinks};
 use std::time::{Duration, Instant};
@@ -40,7 +39,6 @@ fn sinks_fail_independently_and_exported_statuses_converge_to_the_query_result()
     let Some(sinks) = Sinks::start("integration::fleet") else { return };
     let timeout = Duration::from_secs(if scaled.is_some() { 180 } else { 60 });
     let mut scenario = Scenario { sinks, devices: scaled.unwrap_or(60), is_long: scaled.is_some(), timeout, began };
-    await_format_8(&cluster);
     scenario.sinks.kafka.link().set_rate(LINK_BYTES_PER_SECOND);
     scenario.sinks.mosquitto.set_silent(true);
     scenario.sinks.configure(&cluster);

@@ -3,14 +3,13 @@
 use super::{RECOVERY, await_alarm, await_result, sink_at};
 use crate::common::{cli, outcome};
 use crate::integration::{await_sink, connect, status::run};
-use rollcall_test_cluster::{Cluster, Options, config::ADMIN, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, Options, config::ADMIN};
 use rollcall_test_servers::{Postgres, PostgresOptions};
 
 #[test]
 fn a_renamed_column_is_reported() {
     let Some(server) = Postgres::start("discarded values", &PostgresOptions::default()) else { return };
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
-    await_format_8(&cluster);
     server.query("CREATE TABLE versions (topic text, firmware text)");
     connect(&cluster, "db", r#"SELECT topic, payload AS firmware FROM "in""#, &sink_at(&server.address(), "versions"));
     let url = format!("mqtt://{}", cluster.nodes[0].addresses.mqtt);

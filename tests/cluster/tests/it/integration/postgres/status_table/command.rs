@@ -3,7 +3,7 @@
 use super::{await_equal, compare};
 use crate::common::{cli, outcome};
 use crate::integration::{examples, get, status::run};
-use rollcall_test_cluster::{Cluster, Options, config::ADMIN, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, Options, config::ADMIN};
 use rollcall_test_servers::{DATABASE, PASSWORD, Postgres, PostgresOptions, TlsIdentity};
 use serde_json::json;
 use std::{fs, process::Output};
@@ -37,7 +37,6 @@ fn one_command_loads_all_devices_and_the_table_is_right_after_a_restore() {
     fs::write(folder.path().join("ca.pem"), identity.cert.pem()).unwrap();
     fs::write(folder.path().join("password.txt"), format!("\u{feff}{PASSWORD}\r\n")).unwrap();
     let cluster = Cluster::start(one_node());
-    await_format_8(&cluster);
     let _steady = cluster.connect(0, QUOTED_ID);
     drop(["gone", "returning"].map(|id| cluster.connect(0, id)));
 

@@ -8,7 +8,7 @@ use crate::integration::{
     put_everywhere,
 };
 use crate::{fleet::scale, random::Random};
-use rollcall_test_cluster::{Cluster, Options, deadline, formats::await_format_8, mqtt::Connection, open_files};
+use rollcall_test_cluster::{Cluster, Options, deadline, mqtt::Connection, open_files};
 use rollcall_test_servers::{Postgres, PostgresOptions};
 use serde_json::json;
 use std::{
@@ -152,7 +152,6 @@ fn a_damaged_table_equals_the_status_query_again_within_a_minute() {
 fn a_typed_key_a_condition_and_a_generated_id_leave_no_wrong_row() {
     let Some(server) = Postgres::start("an adapted status table", &PostgresOptions::default()) else { return };
     let cluster = &Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
-    await_format_8(cluster);
     server.query("CREATE TABLE typed (clientid uuid PRIMARY KEY, online boolean, timestamp timestamptz)");
     let mut sink = sink_at(&server.address(), "typed");
     (sink["upsert_key"], sink["online_column"]) = (json!(["clientid"]), json!("online"));

@@ -7,7 +7,7 @@ use crate::fleet::{
     scale,
 };
 use crate::integration::{await_sink, postgres::RECOVERY, status::run};
-use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline, formats::await_format_8};
+use rollcall_test_cluster::{Cluster, Options, config::ADMIN, deadline};
 use rollcall_test_servers::{DATABASE, PASSWORD, PgBouncer, Postgres, PostgresOptions, USERNAME};
 use std::time::Instant;
 
@@ -25,7 +25,6 @@ fn after_the_fleet_benchmark_with_faults_the_table_equals_the_status_query() {
     let Some(mut pooler) = PgBouncer::start(TEST, &server) else { return };
     let (devices, is_scaled) = (scale("DEVICES").unwrap_or(60), scale("DEVICES").is_some());
     let mut cluster = Cluster::start(Options { server_defaults: is_scaled, ..Options::beside_others() });
-    await_format_8(&cluster);
     // These have no later event, so only the load can add them.
     (0..20).for_each(|number| drop(cluster.connect(0, &format!("parked-{number}"))));
     let interval_ms = (devices * 1_000 / MESSAGES_PER_SECOND_MAX).max(2_000);

@@ -7,7 +7,7 @@ mod fleet;
 
 use super::RECOVERY;
 use crate::{common::json_of, integration::status::run};
-use rollcall_test_cluster::{Cluster, config::ADMIN, deadline, formats::await_format_8, http};
+use rollcall_test_cluster::{Cluster, config::ADMIN, deadline, http};
 use rollcall_test_servers::{DATABASE, PASSWORD, Postgres, USERNAME};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,7 +17,6 @@ SELECT json_build_array(client_id, json_build_array(online, (extract(epoch FROM 
 FROM device_status";
 
 fn create_table(cluster: &Cluster, server: &Postgres) {
-    await_format_8(cluster);
     let url = format!("postgres://{USERNAME}:{PASSWORD}@{}/{DATABASE}", server.address());
     run(cluster, 0, &["sinks", "status-table", &url]);
 }

@@ -1,0 +1,109 @@
+//! The start-up check, against a mesh that responds as the members of earlier releases do.
+
+use crate::{errors::StartError, membership::older_members};
+use async_trait::async_trait;
+use bytes::Bytes;
+use rollcall_cluster::{DirectoryId, FormedCluster, Hello, NodeAddresses};
+use rollcall_contracts::{PeerCall, PeerHandler};
+use rollcall_mesh::{HelloSource, Mesh, MeshConfig};
+use rollcall_raft::payload;
+use rollcall_types::{NodeId, NodeName, formats::MIN_SERVING_FORMAT};
+use std::{net::TcpListener, sync::Arc};
+
+const CLUSTER_ID: &str = "ours";
+/// The key of the field `writes` in a `ConfirmTermReply`.
+const WRITES_KEY: u8 = 0x10;
+
+#[derive(Clone, Copy)]
+struct Member {
+    cluster_id: &'static str,
+    /// Releases up to 0.5.0 omit it.
+    format_in_hello: Option<u8>,
+    /// Release 0.1.0 omits it.
+    writes: Option<u8>,
+}
+
+impl Member {
+    fn writing(writes: Option<u8>) -> Self {
+        Member { cluster_id: CLUSTER_ID, format_in_hello: None, writes }
+    }
+
+    fn start(self, name: &str) -> (Mesh, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let config = MeshConfig::new(listener, address.clone(), "test".to_owned(), NodeName(name.to_owned()));
+
+        (Mesh::start(config, Arc::new(self), Arc::new(self)).unwrap(), address)
+    }
+
+    /// Runs the check of a starting node against this member.
+    async fn check(self) -> Result<(), StartError> {
+        let (member, address) = self.start("old");
+        member.identify(NodeId(1), self.cluster_id.to_owned());
+        let (starting, _) = Member::writing(None).start("new");
+
+        older_members::check(&starting, CLUSTER_ID, [&address]).await
+    }
+}
+
+impl HelloSource for Member {
+    fn hello(&self) -> Vec<u8> {
+        let cluster = FormedCluster {
+            cluster_id: self.cluster_id.to_owned(),
+            cluster_name: "test".to_owned(),
+            members: Vec::new(),
+        };
+        let hello = Hello {
+            name: NodeName("old".to_owned()),
+            directory: DirectoryId([1; 16]),
+            addresses: NodeAddresses::default(),
+            seeds_hash: 0,
+            expect_nodes: 3,
+            cluster_name: "test".to_owned(),
+            partitions: 1,
+            replicas: 3,
+            lease_ms: 3000,
+            formed: Some(cluster),
+        };
+
+        payload::encode_with_tail(&hello, self.format_in_hello.as_ref()).unwrap()
+    }
+}
+
+#[async_trait]
+impl PeerHandler for Member {
+    async fn handle(&self, _: PeerCall) -> Result<Bytes, String> {
+        Ok(self.writes.into_iter().flat_map(|writes| [WRITES_KEY, writes]).collect())
+    }
+
+    async fn install_snapshot(&self, _: NodeId, _: u32, _: Bytes, _: Bytes) -> Result<Bytes, String> {
+        Err("no replicas".to_owned())
+    }
+}
+
+#[tokio::test]
+async fn a_member_below_the_serving_format_is_named_with_both_ways_forward() {
+    for writes in [None, Some(6), Some(MIN_SERVING_FORMAT - 1)] {
+        let message = Member::writing(writes).check().await.unwrap_err().to_string();
+
+        for words in ["beside old", "upgrade all members to 0.5.0 first", "stop all members"] {
+            assert!(message.contains(words), "{writes:?}: {message}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_member_of_the_previous_release_is_accepted() {
+    Member::writing(Some(MIN_SERVING_FORMAT)).check().await.unwrap();
+}
+
+/// That member exits by itself if `cluster.keep_way_back` holds it back.
+#[tokio::test]
+async fn a_member_of_this_release_is_accepted_whatever_it_writes() {
+    Member { format_in_hello: Some(MIN_SERVING_FORMAT), ..Member::writing(Some(6)) }.check().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_old_node_of_another_cluster_is_ignored() {
+    Member { cluster_id: "theirs", ..Member::writing(Some(6)) }.check().await.unwrap();
+}

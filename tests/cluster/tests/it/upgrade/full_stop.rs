@@ -1,0 +1,105 @@
+//! After a full stop, the data and the backups of any release open whole.
+//!
+//! Without `ROLLCALL_BIN_BEFORE`, the data comes from the program under test.
+
+use super::{STOPPED_WITHIN, stored::Stored};
+use crate::common::{cli, outcome};
+use crate::inboxes::devices::{WITHIN, assert_gets, persistent, publish, resume, subscribed};
+use rollcall_test_cluster::config::{ADMIN, KEEP_WAY_BACK, SIMULATE_UPGRADE};
+use rollcall_test_cluster::http::{self, basic};
+use rollcall_test_cluster::mqtt::Version;
+use rollcall_test_cluster::{Cluster, Options, binary, deadline};
+
+fn cluster_of_the_release_before() -> Cluster {
+    Cluster::start(Options { program: binary::rollcall_before(), ..Options::beside_others() })
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    cluster.nodes.iter().for_each(|node| node.terminate());
+    for node in &mut cluster.nodes {
+        node.ended(STOPPED_WITHIN);
+    }
+}
+
+#[test]
+fn data_opens_whole_even_if_one_member_is_late() {
+    let mut cluster = cluster_of_the_release_before();
+    let stored = Stored::write(&cluster);
+    stop_all(&mut cluster);
+    cluster.nodes.iter_mut().for_each(|node| node.set_program(None));
+
+    cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+    (0..2).for_each(|place| cluster.wait_node_ready(place));
+
+    cluster.start_all();
+    stored.assert_whole(&cluster, 2);
+}
+
+#[test]
+fn a_backup_is_restored_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backup");
+
+    let old = cluster_of_the_release_before();
+    let stored = Stored::write(&old);
+    let authorization = basic(ADMIN.0, ADMIN.1);
+    let backup = deadline::until("a backup is taken", WITHIN, || {
+        let response =
+            http::request(old.nodes[0].addresses.admin, "GET", "/api/v1/backup", &[("Authorization", &authorization)])?;
+        if response.status == 200 { Ok(response.body) } else { Err(response.text()) }
+    });
+    std::fs::write(&file, backup).unwrap();
+    drop(old);
+
+    let mut cluster = Cluster::awaiting_restore(Options::beside_others());
+    let (code, text) = outcome(cli(&cluster, (0, ADMIN), &["restore", file.to_str().unwrap()]).output());
+    assert_eq!(code, Some(0), "{text}");
+
+    cluster.wait_ready();
+    stored.assert_whole(&cluster, 1);
+}
+
+#[test]
+fn keep_way_back_stops_a_cluster_with_an_old_format_until_the_key_is_removed() {
+    let mut cluster =
+        Cluster::starting(Options { variables: &[KEEP_WAY_BACK, SIMULATE_UPGRADE], ..Options::default() });
+
+    // The last node may lose its quorum before it can decide. It then names the key while it waits.
+    deadline::until("a node exits, and all name the key", WITHIN, || {
+        let logs: Vec<String> = cluster.nodes.iter().map(|node| node.log_end()).collect();
+        let has_exited = cluster.nodes.iter_mut().any(|node| !node.is_running());
+
+        let is_explained = logs.iter().all(|log| log.contains("cluster.keep_way_back"))
+            && logs.iter().any(|log| log.contains("remove that key on all members"));
+        if has_exited && is_explained { Ok(()) } else { Err(logs.join("\n")) }
+    });
+
+    for node in &mut cluster.nodes {
+        node.kill();
+        node.unset_variable(KEEP_WAY_BACK.0);
+    }
+    cluster.start_all();
+    assert_sessions_survive_a_crash(&mut cluster);
+}
+
+#[test]
+fn keep_way_back_does_not_stop_a_cluster_with_the_serving_format() {
+    let mut cluster = Cluster::start(Options { variables: &[KEEP_WAY_BACK], ..Options::default() });
+    let newcomer = cluster.add_node("n4");
+    cluster.wait_node_ready(newcomer);
+
+    // From now on the key allows only the format that the cluster has adopted.
+    cluster.nodes.iter_mut().for_each(|node| node.set_variable(SIMULATE_UPGRADE.0, SIMULATE_UPGRADE.1));
+    assert_sessions_survive_a_crash(&mut cluster);
+}
+
+fn assert_sessions_survive_a_crash(cluster: &mut Cluster) {
+    let device = persistent(Version::V5, "device");
+    subscribed(cluster, 0, &device, "t", 2).disconnect().unwrap();
+    publish(cluster, 1, "t", 2, 0..3);
+
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.start_all();
+
+    assert_gets(&mut resume(cluster, 2, &device), 0..3);
+}
