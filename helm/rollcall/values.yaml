@@ -232,7 +232,7 @@ shutdown:
   graceSeconds: 60
 
 preflight:
-  # -- Run two jobs before an upgrade changes anything: one pulls the image, and one validates the settings. Disable this if the settings refer to Secrets of your own that the same upgrade creates.
+  # -- Run three jobs before an upgrade changes anything. They pull the image, check the running release, and validate the settings. Disable this if the settings refer to Secrets of your own that the same upgrade creates.
   enabled: true
   # -- Timeout of each preflight job, in seconds. Increase it if scheduling or pulling the image can be slow.
   seconds: 45

@@ -511,7 +511,7 @@ class Preflight(unittest.TestCase):
         jobs = Rendered(upgrade=True).all("Job")
         jobs.sort(key=lambda job: int(job["metadata"]["annotations"]["helm.sh/hook-weight"]))
         names = [job["metadata"]["name"].removeprefix(f"{NAME}-") for job in jobs]
-        self.assertEqual(names, ["pull-image", "check-settings", "leave"])
+        self.assertEqual(names, ["pull-image", "check-release", "check-settings", "leave"])
         self.assertEqual(len(Rendered({"preflight": {"enabled": False}}, upgrade=True).all("Job")), 1)
 
     def test_the_settings_are_those_of_a_node_without_what_the_upgrade_makes(self):

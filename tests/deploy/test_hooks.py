@@ -139,6 +139,35 @@ class Leaving(unittest.TestCase):
         self.assertIn("--undo", run.said)
 
 
+class Release(unittest.TestCase):
+    """The preflight stops a rolling upgrade that the new pods would refuse."""
+
+    def check(self, *answers, version="0.6.0"):
+        container = Rendered(upgrade=True).job("check-release")["spec"]["template"]["spec"]["containers"][0]
+        given = {"--version": [f"rollcall {version}\n"], "revocation-lists": [(1, answer) for answer in answers]}
+        return Run(container, **given)
+
+    def test_an_old_cluster_fails_with_both_ways_forward(self):
+        for answer, cause in (
+            ("rollcall: 404: no such path", "a release before 0.5.0"),
+            ("rollcall: 409: a node runs an older release that does not support this change", "not finished"),
+        ):
+            run = self.check(UNREACHED, answer)
+            self.assertEqual(run.code, 1, run.said)
+            for part in (cause, "0.5.0", "keep_way_back", "stop all pods"):
+                self.assertIn(part, run.said)
+
+    def test_a_recent_or_stopped_cluster_passes(self):
+        for answer, said in (("rollcall: 400: not imported", "ready"), (UNREACHED, "skipped"), (REFUSED, "skipped")):
+            run = self.check(answer)
+            self.assertEqual(run.code, 0, run.said)
+            self.assertIn(said, run.said)
+
+    def test_the_step_to_the_previous_release_passes(self):
+        run = self.check("rollcall: 404: no such path", version="0.5.0")
+        self.assertEqual((run.code, run.calls), (0, ["--version"]), run.said)
+
+
 class Settings(unittest.TestCase):
     def test_a_file_that_only_nodes_can_have_fails_no_upgrade(self):
         for file, code in (("/etc/rollcall/files/tokens/key", 1), ("/injected/key", 0)):

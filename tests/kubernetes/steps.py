@@ -229,7 +229,7 @@ def roll_back(drill: Drill) -> None:
 
 def repair(drill: Drill) -> None:
     """no pod runs: the upgrade says so, and repairs without hooks"""
-    kubectl("scale statefulset rollcall --replicas=0")
+    drill.type("upgrade", "delete statefulset")
     awaited("all pods are gone", lambda: not kube.pods(), READY_WITHIN_S)
     with refused_in_time():
         assert "--no-hooks" in drill.change("replicas=3", fails=True)
