@@ -103,8 +103,8 @@ pub trait Transport {
     /// Returns true if more than `max` bytes of packets other than PUBLISH are unsent.
     fn unsent_responses_exceed(&self, max: usize) -> bool;
 
-    /// Counts what a slow client has not read yet toward the node's queue memory.
-    fn update_memory_charge(&mut self, local: &LocalDelivery);
+    /// Counts what a slow client has not read yet toward the node's queue memory. Wakes the task when it has been read.
+    fn update_memory_charge(&mut self, local: &LocalDelivery, cx: &Context<'_>);
 
     // Closing.
 

@@ -235,7 +235,7 @@ impl Transport for SimulatedSocket {
         false
     }
 
-    fn update_memory_charge(&mut self, _: &LocalDelivery) {}
+    fn update_memory_charge(&mut self, _: &LocalDelivery, _: &Context<'_>) {}
 
     fn stop_reading(&mut self) {
         let disconnect_code = self.wire().disconnect_code;

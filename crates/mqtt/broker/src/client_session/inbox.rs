@@ -36,7 +36,7 @@ pub(super) struct InboxReadState {
     /// overtake.
     barrier_requested: bool,
     /// A barrier was placed whose lookup is not requested yet.
-    has_new_barrier: bool,
+    pub(super) has_new_barrier: bool,
     copies: Option<Box<UnreadCopies>>,
 }
 

@@ -271,10 +271,11 @@ impl ClientSession {
 
         let congested = inner.check_congestion(terms.bounds.nominal, terms.congestion_check, now);
 
-        // Waking a connection that can send nothing new costs more than the delivery. A member of a shared subscription
-        // is woken anyway, because its poll updates its load.
-        let has_nothing_new = is_blocked || result == OfferResult::Full;
-        let waker = if has_nothing_new && !is_shared { None } else { inner.waker.take() };
+        // Waking a connection that can send nothing new costs more than the delivery. But its poll also updates its load
+        // in a shared subscription, and starts the lookup for a new barrier.
+        let may_send_more = !is_blocked && result != OfferResult::Full;
+        let needs_poll = may_send_more || is_shared || inner.inbox_read.has_new_barrier;
+        let waker = if needs_poll { inner.waker.take() } else { None };
         drop(inner);
 
         if let Some(waker) = waker {
@@ -476,7 +477,10 @@ impl Inner {
     /// Returns true if the node has memory for a longer queue of this session.
     fn may_grow(&self, terms: OfferTerms) -> bool {
         let is_long = self.waiting_usage().messages >= terms.bounds.nominal.messages;
-        let is_stalled = self.connection_number.is_some() && self.progress_at < terms.stalled_before;
+
+        // While live messages wait for retained ones, it is the broker that makes no progress.
+        let awaits_client = self.connection_number.is_some() && self.held_back.is_none();
+        let is_stalled = awaits_client && self.progress_at < terms.stalled_before;
 
         !self.is_memory_charged() || terms.memory.allows_growth(is_long && terms.bounds.is_elastic, is_stalled)
     }

@@ -56,7 +56,7 @@ impl<T: Transport> Engine<T> {
             }
         };
         let is_idle = matches!(end, BatchEnd::Idle);
-        self.transport.update_memory_charge(delivery);
+        self.transport.update_memory_charge(delivery, cx);
         if let Some(connection) = self.transport.connection() {
             self.broker.publisher.record_waiting(connection, self.has_waiting_publish());
             connection.waiting.set_publishes(self.should_delay_close() && !Mutant::WaitingPublishesNotAwaited.is_on());

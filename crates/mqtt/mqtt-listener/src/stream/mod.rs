@@ -182,8 +182,8 @@ impl Transport for ClientStream {
     }
 
     #[inline]
-    fn update_memory_charge(&mut self, local: &LocalDelivery) {
-        self.outbound.update_memory_charge(local);
+    fn update_memory_charge(&mut self, local: &LocalDelivery, cx: &Context<'_>) {
+        self.outbound.update_memory_charge(local, cx);
     }
 
     fn stop_reading(&mut self) {

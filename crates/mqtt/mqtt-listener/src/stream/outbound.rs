@@ -15,7 +15,7 @@ use rollcall_broker::LocalDelivery;
 use rollcall_mqtt_driver::PacketTooLarge;
 use rollcall_session::{ChargedBytes, Outgoing};
 use rollcall_types::{DisconnectReason, Protocol};
-use std::{cell::Cell, rc::Rc};
+use std::{cell::Cell, rc::Rc, task::Context};
 
 /// Encodes and writes packets to a client.
 pub(crate) struct Outbound {
@@ -79,9 +79,9 @@ impl Outbound {
 
     /// Counts what a slow client has not read yet toward the node's queue memory.
     #[inline]
-    pub(crate) fn update_memory_charge(&mut self, local: &LocalDelivery) {
+    pub(crate) fn update_memory_charge(&mut self, local: &LocalDelivery, cx: &Context<'_>) {
         drop(self.buffer_charge.take());
-        if self.io.is_wr_backpressure() || self.gate.is_socket_full() {
+        if self.gate.poll_writable(cx).is_pending() || self.io.is_wr_backpressure() {
             self.buffer_charge = Some(self.charge_unsent(local));
         }
     }

@@ -222,7 +222,7 @@ impl Gate {
     }
 
     #[inline]
-    pub(crate) fn is_socket_full(&self) -> bool {
+    pub(super) fn is_socket_full(&self) -> bool {
         self.is_socket_full.get()
     }
 

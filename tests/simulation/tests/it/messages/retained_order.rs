@@ -167,6 +167,39 @@ fn a_qos_0_value_follows_the_stored_one_at_the_end_of_a_backlog() {
 }
 
 #[test]
+fn a_qos_0_value_precedes_its_successor_in_the_backlog_of_a_client_with_a_full_window() {
+    const BACKLOG: usize = 600;
+
+    passes(Setup::default(), |c: &mut Cluster| {
+        let device = c.connect(5, Connect::clean("plug"));
+        let watcher = c.connect(4, Connect::persistent("watcher"));
+        c.subscribe(&watcher, "#", QoS::AtLeastOnce);
+        watcher.disconnect();
+        c.until("the close", |_| watcher.is_closed());
+
+        for _ in 0..BACKLOG {
+            c.publish(&device, "log", &"x".repeat(600), QoS::AtLeastOnce);
+        }
+
+        let watcher = c.connect(4, Connect::persistent("watcher"));
+        watcher.limit_acknowledgements(0);
+        c.run(500);
+
+        // The first message finds the queue long, so the next ones do not wake the connection by themselves.
+        device.publish("log", "first", QoS::AtMostOnce);
+        c.run(200);
+        device.publish_retained("status", "old", QoS::AtMostOnce);
+        c.run(500);
+        let stored = device.publish_retained("status", "new", QoS::AtLeastOnce);
+        c.until("the PUBACK", |_| stored.is_acked());
+
+        watcher.limit_acknowledgements(usize::MAX);
+        c.until("all messages", |_| watcher.payloads().len() == BACKLOG + 3);
+        ensure(watcher.payloads()[BACKLOG + 1..] == ["old", "new"], "the older value came last")
+    });
+}
+
+#[test]
 fn a_stored_qos_0_value_precedes_its_successor_while_another_device_reconnects() {
     passes(Setup::default(), |c: &mut Cluster| {
         let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::persistent("watcher")));
