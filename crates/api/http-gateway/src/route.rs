@@ -83,7 +83,8 @@ impl Route {
             _ if call_segment(path).is_some() => Some(Route::Call),
             _ if topic_segment(path).is_some() => Some(Route::Publish),
             _ if fleet_path(path).is_some() => Some(Route::Fleets),
-            _ => presence_segment(path).map(|_| Route::Presence),
+            _ if presence_segment(path).is_some() => Some(Route::Presence),
+            _ => None,
         }
     }
 
@@ -149,19 +150,24 @@ pub(crate) fn topic_segment(path: &str) -> Option<&str> {
 
 /// Returns the view, and the fleet's percent-encoded name. The name is empty if the path has none.
 pub fn fleet_path(path: &str) -> Option<(FleetView, &str)> {
-    match (path, path.strip_prefix("/fleets/").and_then(|rest| rest.split_once('/'))) {
-        ("/fleet-counts", _) => Some((FleetView::AllCounts, "")),
-        ("/alerts", _) => Some((FleetView::Alerts, "")),
-        (_, Some((name, "counts"))) => Some((FleetView::Counts, name)),
-        (_, Some((name, "devices"))) => Some((FleetView::Devices, name)),
-        (_, Some((name, "flapping"))) => Some((FleetView::Flapping, name)),
+    match path {
+        "/fleet-counts" => return Some((FleetView::AllCounts, "")),
+        "/alerts" => return Some((FleetView::Alerts, "")),
+        _ => {}
+    }
+
+    let (name, view) = path.strip_prefix("/fleets/")?.split_once('/')?;
+    match view {
+        "counts" => Some((FleetView::Counts, name)),
+        "devices" => Some((FleetView::Devices, name)),
+        "flapping" => Some((FleetView::Flapping, name)),
         _ => None,
     }
 }
 
-fn segment_between<'a>(path: &'a str, before: &str, behind: &str) -> Option<&'a str> {
-    let segment = path.strip_prefix(before)?.strip_suffix(behind)?;
-    (!segment.contains('/')).then_some(segment)
+fn segment_between<'a>(path: &'a str, prefix: &str, suffix: &str) -> Option<&'a str> {
+    let segment = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
+    if segment.contains('/') { None } else { Some(segment) }
 }
 
 #[cfg(test)]

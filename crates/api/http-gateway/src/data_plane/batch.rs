@@ -38,24 +38,33 @@ struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
 pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let account = body::drain_on_error(worker.authorize(request).await, request).await?;
     let _permit = worker.batch_permits.try_acquire().ok_or(Problem::TOO_MANY_BATCHES)?;
+
     let body = body::read(request, BATCH_BODY_BYTES_MAX, Problem::BATCH_TOO_LARGE).await?;
-    let asked = parse_request(&body)?;
-    let client_ids = parse_client_ids(&asked, worker.client_id_bytes_max)?;
-    let cost = u32::try_from(client_ids.len()).unwrap_or(u32::MAX);
+    let batch = parse_request(&body)?;
+    let client_ids = parse_client_ids(&batch, worker.client_id_bytes_max)?;
+
+    charge(worker, client_ids.len())?;
+    worker.visibility(&account, request).require_all(&client_ids).await?;
+
+    let future = pin!(worker.deps.queries.statuses(client_ids));
+    let statuses = InRuntime { runtime: &worker.deps.runtime, future }.await?;
+    if statuses.len() != batch.client_ids.len() {
+        // Results are matched to client ids by position, so they are unusable if the counts differ.
+        return Err(Problem::from(rollcall_contracts::StatusError::NoQuorum));
+    }
+
+    Ok(batch_response(&batch.client_ids, &statuses))
+}
+
+/// Charges one query for each client id to the quota.
+fn charge(worker: &Worker, id_count: usize) -> Result<(), Problem> {
+    let cost = u32::try_from(id_count).unwrap_or(u32::MAX);
     worker.deps.admission.charge(cost).map_err(|refusal| match refusal {
         QuotaRefusal::OverQuota { .. } if cost > worker.deps.admission.max_single_charge() => {
             Problem::from(refusal).with_detail(BATCH_EXCEEDS_QUOTA_ERROR)
         }
         refusal => Problem::from(refusal),
-    })?;
-    worker.visibility(&account, request).require_all(&client_ids).await?;
-    let future = pin!(worker.deps.queries.statuses(client_ids));
-    let answers = InRuntime { runtime: &worker.deps.runtime, future }.await?;
-    if answers.len() != asked.client_ids.len() {
-        // Results are matched to client ids by position, so they are unusable if the counts differ.
-        return Err(Problem::from(rollcall_contracts::StatusError::NoQuorum));
-    }
-    Ok(batch_response(&asked.client_ids, &answers))
+    })
 }
 
 /// Parses the body as JSON regardless of `Content-Type`, because `curl -d` and many libraries label every body as a
@@ -69,29 +78,31 @@ fn parse_request(body: &[u8]) -> Result<BatchRequest<'_>, Problem> {
     })
 }
 
-fn parse_client_ids(asked: &BatchRequest<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Problem> {
-    match asked.client_ids.len() {
-        0 => return Err(Problem::NO_CLIENT_IDS),
-        ids if ids > BATCH_IDS_MAX => return Err(Problem::TOO_MANY_CLIENT_IDS),
-        _ => {}
+fn parse_client_ids(batch: &BatchRequest<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Problem> {
+    if batch.client_ids.is_empty() {
+        return Err(Problem::NO_CLIENT_IDS);
+    }
+    if batch.client_ids.len() > BATCH_IDS_MAX {
+        return Err(Problem::TOO_MANY_CLIENT_IDS);
     }
     // Collecting into a `Result` loses the size hint and would reallocate repeatedly.
-    let mut ids = Vec::with_capacity(asked.client_ids.len());
-    for (place, JsonString(id)) in asked.client_ids.iter().enumerate() {
-        ids.push(parse_client_id(id, bytes_max).map_err(|error| Problem::from(error).with_position(place))?);
+    let mut ids = Vec::with_capacity(batch.client_ids.len());
+    for (position, JsonString(id)) in batch.client_ids.iter().enumerate() {
+        ids.push(parse_client_id(id, bytes_max).map_err(|error| Problem::from(error).with_position(position))?);
     }
     Ok(ids)
 }
 
 /// Builds the JSON response by hand. For 1000 ids, a serializer that checks the six field names for escapes each time
 /// takes longer than the rest of the request. The suffix shared by all ids of a partition is formatted once and copied.
-fn batch_response(client_ids: &[JsonString<'_>], answers: &[OnlineStatus]) -> Response<Bytes> {
-    let ids: usize = client_ids.iter().map(|JsonString(client_id)| client_id.len()).sum();
-    let mut body = Vec::with_capacity(ids + answers.len() * RESULT_OVERHEAD_BYTES + 16);
+fn batch_response(client_ids: &[JsonString<'_>], statuses: &[OnlineStatus]) -> Response<Bytes> {
+    let id_bytes: usize = client_ids.iter().map(|JsonString(client_id)| client_id.len()).sum();
+    let mut body = Vec::with_capacity(id_bytes + statuses.len() * RESULT_OVERHEAD_BYTES + 16);
+    let mut suffixes = BTreeMap::new();
+
     body.extend_from_slice(b"{\"results\":[");
-    let mut ends = BTreeMap::new();
-    for (place, (JsonString(client_id), answer)) in client_ids.iter().zip(answers).enumerate() {
-        body.extend_from_slice(if place == 0 { b"{\"client_id\":" } else { b",{\"client_id\":" });
+    for (position, (JsonString(client_id), status)) in client_ids.iter().zip(statuses).enumerate() {
+        body.extend_from_slice(if position == 0 { b"{\"client_id\":" } else { b",{\"client_id\":" });
         match client_id {
             // A client id is borrowed only if it had no JSON escapes in the request, so it needs none in the response.
             Cow::Borrowed(unescaped) => {
@@ -101,16 +112,20 @@ fn batch_response(client_ids: &[JsonString<'_>], answers: &[OnlineStatus]) -> Re
             }
             Cow::Owned(text) => write_json(&mut body, text),
         }
-        body.extend_from_slice(if answer.online { b",\"online\":true" } else { b",\"online\":false" });
+
+        let node = if status.online { status.node.as_ref() } else { None };
+        body.extend_from_slice(if status.online { b",\"online\":true" } else { b",\"online\":false" });
         body.extend_from_slice(b",\"epoch\":");
-        write_json(&mut body, &answer.epoch.map(|epoch| epoch.0));
+        write_json(&mut body, &status.epoch.map(|epoch| epoch.0));
         body.extend_from_slice(b",\"node\":");
-        write_json(&mut body, &answer.node.as_ref().filter(|_| answer.online).map(|node| node.0.as_str()));
-        let (partition, index) = (answer.partition, answer.index);
-        let end = || format!(r#","partition":{},"index":{}}}"#, partition.0, index.0);
-        body.extend_from_slice(ends.entry((partition, index)).or_insert_with(end).as_bytes());
+        write_json(&mut body, &node.map(|node| node.0.as_str()));
+
+        let format_suffix = || format!(r#","partition":{},"index":{}}}"#, status.partition.0, status.index.0);
+        let suffix = suffixes.entry((status.partition, status.index)).or_insert_with(format_suffix);
+        body.extend_from_slice(suffix.as_bytes());
     }
     body.extend_from_slice(b"]}");
+
     uncached_response(StatusCode::OK, JSON, Bytes::from(body))
 }
 

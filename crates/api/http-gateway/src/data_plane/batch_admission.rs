@@ -4,13 +4,22 @@ use crate::error_response::Problem;
 use rollcall_contracts::{Account, Admission, QuotaRefusal, SourceAddress};
 use std::sync::Arc;
 
-/// Is dropped when its batch is submitted, which happens before the thread waits.
+/// The permission and quota state of one batch. It is dropped when the batch is submitted, which happens before the
+/// thread waits, so a remembered decision is short-lived.
 #[derive(Default)]
 pub(crate) struct BatchAdmission {
-    last_allowed: Option<(Arc<Account>, SourceAddress, u64)>,
+    last_allowed: Option<AllowedCaller>,
     credit: Option<Credit>,
 }
 
+/// A caller that passed the permission check, and the version of the access rules at that time.
+struct AllowedCaller {
+    account: Arc<Account>,
+    source: SourceAddress,
+    version: u64,
+}
+
+/// A number of queries that may run before they are charged. Dropping it charges those that did.
 struct Credit {
     admission: Arc<dyn Admission>,
     granted: u32,
@@ -34,27 +43,38 @@ impl BatchAdmission {
         version: u64,
         check: impl FnOnce() -> Result<(), Problem>,
     ) -> Result<(), Problem> {
-        let is_known = self.last_allowed.as_ref().is_some_and(|(login, address, checked_at)| {
-            Arc::ptr_eq(login, account) && (*address, *checked_at) == (source, version)
-        });
-        if !is_known {
-            check()?;
-            self.last_allowed = Some((Arc::clone(account), source, version));
+        if let Some(allowed) = &self.last_allowed
+            && Arc::ptr_eq(&allowed.account, account)
+            && allowed.source == source
+            && allowed.version == version
+        {
+            return Ok(());
         }
+
+        check()?;
+        self.last_allowed = Some(AllowedCaller { account: Arc::clone(account), source, version });
         Ok(())
     }
 
-    /// Counts one query. Near the limit there is no credit, so each query is charged by itself.
+    /// Counts one query against the quota.
     pub(crate) fn charge(&mut self, admission: &Arc<dyn Admission>) -> Result<(), QuotaRefusal> {
-        drop(self.credit.take_if(|credit| credit.used == credit.granted));
+        // A used-up credit is dropped, which charges it, before the next one is requested.
+        if let Some(credit) = &self.credit
+            && credit.used == credit.granted
+        {
+            self.credit = None;
+        }
         let credit = self.credit.get_or_insert_with(|| Credit {
             admission: Arc::clone(admission),
             granted: admission.credit(),
             used: 0,
         });
+
+        // Near the limit no credit is granted, so each query is charged by itself.
         if credit.granted == 0 {
             return admission.charge(1);
         }
+
         credit.used += 1;
         Ok(())
     }

@@ -93,9 +93,13 @@ impl Worker {
 
     /// Returns the client id with which the policies for a read are evaluated.
     fn reader_client_id(&self, request: &Request) -> Result<String, Problem> {
-        let named = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
-        let named = named.as_ref().map(ClientId::as_str).or(certificate_client_id(request)).map(str::to_owned);
-        Ok(named.unwrap_or_else(|| default_client_id(request)))
+        if let Some(client_id) = query_client_id(request.uri().query(), self.client_id_bytes_max)? {
+            return Ok(client_id.as_str().to_owned());
+        }
+        if let Some(common_name) = certificate_client_id(request) {
+            return Ok(common_name.to_owned());
+        }
+        Ok(default_client_id(request))
     }
 
     pub(crate) fn check_query_permission(

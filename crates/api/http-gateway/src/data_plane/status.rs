@@ -29,41 +29,53 @@ const INDEX: HeaderName = HeaderName::from_static("rollcall-index");
 const EPOCH: HeaderName = HeaderName::from_static("rollcall-epoch");
 const NODE: HeaderName = HeaderName::from_static("rollcall-node");
 
+/// Serves a status query. Sets `is_long_poll` if the request is a long poll, which has its own metrics.
 pub(crate) async fn handle(
     worker: &Worker,
     request: &mut Request,
-    waited: &mut bool,
+    is_long_poll: &mut bool,
 ) -> Result<Response<Bytes>, Problem> {
     body::ignore(request).await?;
     let account = authentication::authenticate(&worker.deps, request).await?;
+
     let segment = status_segment(request.path()).unwrap_or_default();
     let client_id = decode_segment(segment, worker.client_id_bytes_max)?;
     let query = request.uri().query();
     let connecting_as = query_client_id(query, worker.client_id_bytes_max)?;
-    let wait = parse_long_poll(query)?;
+    let long_poll = parse_long_poll(query)?;
     authorize(worker, &account, connecting_as.as_ref(), request)?;
-    let Some(LongPoll { online, timeout }) = wait else {
+
+    // A plain query joins the worker's next batch.
+    let Some(LongPoll { online, timeout }) = long_poll else {
         charge(worker)?;
         if is_limited(&worker.deps, &account) {
             // Boxed, so that the future of an unrestricted query stays small.
             Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
         }
-        return Ok(status_response(worker, &worker.batcher.status(client_id).await?));
+
+        let status = worker.batcher.status(client_id).await?;
+        return Ok(status_response(worker, &status));
     };
-    *waited = true;
+
+    // A long poll is admitted by itself, and holds a permit while it waits.
+    *is_long_poll = true;
     let _permit = worker.long_poll_permits.try_acquire().ok_or_else(|| worker.request_metrics.reject_long_poll())?;
     worker.deps.admission.charge(1)?;
     Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
+
     let _waiting = worker.request_metrics.track_long_poll();
     let future = pin!(worker.deps.queries.wait_for_status(client_id.clone(), online, timeout));
-    let answer = InRuntime { runtime: &worker.deps.runtime, future }.await?;
+    let status = InRuntime { runtime: &worker.deps.runtime, future }.await?;
+
     // Authorize again, because credentials and policies may have changed during the long poll.
     let account = authentication::authenticate(&worker.deps, request).await?;
     worker.check_query_permission(&account, connecting_as.as_ref(), request)?;
     Box::pin(worker.visibility(&account, request).require(&client_id, None)).await?;
-    Ok(status_response(worker, &answer))
+
+    Ok(status_response(worker, &status))
 }
 
+/// Checks the caller's permission to query. The queries of one batch share the decision where they can.
 fn authorize(
     worker: &Worker,
     account: &Arc<Account>,
@@ -72,7 +84,8 @@ fn authorize(
 ) -> Result<(), Problem> {
     let check = || worker.check_query_permission(account, connecting_as, request);
     match worker.batcher.admission() {
-        // The decision also depends on the caller's client id, if it has one.
+        // The batch remembers a decision by user and address. That of a caller with a client id also depends on the id,
+        // and cannot be shared.
         Some(mut batch) if connecting_as.is_none() && authentication::certificate_client_id(request).is_none() => {
             let version = worker.deps.admission.authentication_version();
             batch.authorize(account, authentication::source_address(request), version, check)
@@ -81,6 +94,7 @@ fn authorize(
     }
 }
 
+/// Charges one query to the quota, through the batch if one is being collected.
 fn charge(worker: &Worker) -> Result<(), QuotaRefusal> {
     match worker.batcher.admission() {
         Some(mut batch) => batch.charge(&worker.deps.admission),
@@ -88,23 +102,25 @@ fn charge(worker: &Worker) -> Result<(), QuotaRefusal> {
     }
 }
 
-fn status_response(worker: &Worker, answer: &OnlineStatus) -> Response<Bytes> {
-    let body = Bytes::from_static(if answer.online { ONLINE } else { OFFLINE });
+fn status_response(worker: &Worker, status: &OnlineStatus) -> Response<Bytes> {
+    let body = Bytes::from_static(if status.online { ONLINE } else { OFFLINE });
     let mut response = Response::with_body(StatusCode::OK, body);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    let [partition, index] = worker.position_headers.format(answer.partition, answer.index);
+    let [partition, index] = worker.position_headers.format(status.partition, status.index);
     headers.insert(PARTITION, partition);
     headers.insert(INDEX, index);
-    if let Some(epoch) = answer.epoch {
+    if let Some(epoch) = status.epoch {
         headers.insert(EPOCH, HeaderValue::from(epoch.0));
     }
-    if let (true, Some(node)) = (answer.online, &answer.node) {
-        // A node name that is not a valid header value is omitted rather than altered.
-        if let Ok(name) = HeaderValue::from_bytes(node.0.as_bytes()) {
-            headers.insert(NODE, name);
-        }
+
+    // A node name that is not a valid header value is omitted rather than altered.
+    if status.online
+        && let Some(node) = &status.node
+        && let Ok(name) = HeaderValue::from_bytes(node.0.as_bytes())
+    {
+        headers.insert(NODE, name);
     }
     response
 }

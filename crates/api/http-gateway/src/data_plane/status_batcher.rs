@@ -14,7 +14,7 @@ use std::{
     pin::pin,
     rc::Rc,
     sync::Arc,
-    task::{Poll, Waker},
+    task::{Context, Poll, Waker},
     time::{Duration, Instant},
 };
 use tokio::sync::{Notify, mpsc};
@@ -60,7 +60,8 @@ enum Outcome {
 
 impl PendingQuery {
     fn finish(&mut self, outcome: Outcome) {
-        (self.deadline, self.outcome) = (None, Some(outcome));
+        self.deadline = None;
+        self.outcome = Some(outcome);
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
@@ -86,46 +87,54 @@ impl Hasher for TicketHasher {
 struct ResultSender(mpsc::Sender<ResultBatch>);
 
 impl StatusReceiver for ResultSender {
-    fn deliver_results(&self, answers: ResultBatch) {
+    fn deliver_results(&self, results: ResultBatch) {
         // A send error can be ignored. Either the worker has exited and its requests are gone, or it is stalled and its
         // requests will time out.
-        let _ = self.0.try_send(answers);
+        let _ = self.0.try_send(results);
     }
 }
 
 impl StatusBatcher {
     /// Creates a batcher and spawns its task on the current worker thread.
     pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> StatusBatcher {
-        let (pending, unsubmitted, has_unsubmitted, admission) = Default::default();
-        let queries = Rc::new(Queries { presence, pending, unsubmitted, has_unsubmitted, admission });
-        StatusBatcher { task: rt::spawn(Rc::clone(&queries).run()), queries, next_ticket: Cell::new(0) }
+        let queries = Rc::new(Queries {
+            presence,
+            pending: RefCell::default(),
+            unsubmitted: RefCell::default(),
+            has_unsubmitted: Notify::new(),
+            admission: RefCell::default(),
+        });
+        let task = rt::spawn(Rc::clone(&queries).run());
+
+        StatusBatcher { queries, next_ticket: Cell::new(0), task }
     }
 
-    /// Returns `None` before the first query of a batch, because only a submission ends the batch.
+    /// Returns the permission and quota state of the batch that is being collected, or `None` if it has no query yet.
+    ///
+    /// Only a submission resets that state. Without a query, none is due, and the state could be kept indefinitely.
     pub(crate) fn admission(&self) -> Option<RefMut<'_, BatchAdmission>> {
-        (!self.queries.unsubmitted.borrow().is_empty()).then(|| self.queries.admission.borrow_mut())
+        if self.queries.unsubmitted.borrow().is_empty() {
+            return None;
+        }
+        Some(self.queries.admission.borrow_mut())
     }
 
     /// Returns the client's status from a linearizable read.
     pub(crate) async fn status(&self, client_id: ClientId) -> StatusResult {
-        let (queries, ticket) = (&*self.queries, self.next_ticket.replace(self.next_ticket.get() + 1));
+        let queries = &*self.queries;
+        let ticket = self.next_ticket.get();
+        self.next_ticket.set(ticket + 1);
         let _entry = PendingQueryGuard { queries, ticket };
+
+        // The first query of a batch wakes the task that submits it. That task runs after the connections that are
+        // ready now, so their queries join the batch.
         if queries.unsubmitted.borrow().is_empty() {
-            // The task runs after the connections that are ready now.
             queries.has_unsubmitted.notify_one();
         }
         let query = StatusQuery { client_id: client_id.clone(), ticket, span: trace::current_span() };
         queries.unsubmitted.borrow_mut().push(query);
-        let outcome = poll_fn(|context| {
-            let mut pending = queries.pending.borrow_mut();
-            let query = pending.entry(ticket).or_default();
-            if let Some(outcome) = query.outcome.take() {
-                return Poll::Ready(outcome);
-            }
-            query.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
-            Poll::Pending
-        });
-        match outcome.await {
+
+        match poll_fn(|context| queries.poll_outcome(ticket, context)).await {
             Outcome::Result(result) => result,
             Outcome::Declined => queries.presence.status(client_id).await,
         }
@@ -151,45 +160,73 @@ impl Drop for PendingQueryGuard<'_> {
 }
 
 impl Queries {
+    /// Submits the batches, passes their results to the requests, and fails the queries that time out.
     async fn run(self: Rc<Self>) {
         let (sender, mut results) = mpsc::channel(CHANNEL_CAPACITY);
         let receiver: Arc<dyn StatusReceiver> = Arc::new(ResultSender(sender));
+
         // All queries have the same timeout, so one timer for the oldest is enough.
-        let (mut sweep, mut is_armed) = (pin!(tokio::time::sleep(Duration::ZERO)), false);
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut is_timer_set = false;
+
         loop {
-            let deadline = tokio::select! {
+            let next_deadline = tokio::select! {
                 biased;
                 () = self.has_unsubmitted.notified() => self.submit(&receiver),
                 Some(results) = results.recv() => {
                     self.complete(results);
                     None
                 }
-                () = &mut sweep, if is_armed => {
-                    is_armed = false;
+                () = &mut timer, if is_timer_set => {
+                    is_timer_set = false;
                     self.expire(Instant::now())
                 }
             };
-            if !is_armed && let Some(deadline) = deadline {
-                sweep.as_mut().reset(deadline.into());
-                is_armed = true;
+
+            if !is_timer_set && let Some(deadline) = next_deadline {
+                timer.as_mut().reset(deadline.into());
+                is_timer_set = true;
             }
         }
     }
 
-    /// Submits the collected queries, and returns their deadline.
+    /// Takes a query's outcome, or registers its request to be woken. The first call creates the entry in `pending`.
+    #[inline]
+    fn poll_outcome(&self, ticket: u64, context: &Context<'_>) -> Poll<Outcome> {
+        let mut pending = self.pending.borrow_mut();
+        let query = pending.entry(ticket).or_default();
+        if let Some(outcome) = query.outcome.take() {
+            return Poll::Ready(outcome);
+        }
+
+        match &mut query.waker {
+            Some(waker) => waker.clone_from(context.waker()),
+            None => query.waker = Some(context.waker().clone()),
+        }
+        Poll::Pending
+    }
+
+    /// Submits the collected queries, and returns their deadline. Returns `None` if there are none, or if the store
+    /// declines the batch.
     fn submit(&self, receiver: &Arc<dyn StatusReceiver>) -> Option<Instant> {
+        // The batch ends here: its quota is charged and its permission is forgotten.
         drop(self.admission.take());
+
         let queries = self.unsubmitted.take();
         let tickets = queries.first()?.ticket..=queries.last()?.ticket;
         let deadline = self.presence.submit_status_queries(queries, receiver);
+
         let mut pending = self.pending.borrow_mut();
         for ticket in tickets {
-            match pending.get_mut(&ticket) {
-                Some(query) if deadline.is_none() => query.finish(Outcome::Declined),
-                Some(query) => query.deadline = deadline,
-                None => {}
+            // A cancelled request has removed its entry.
+            let Some(query) = pending.get_mut(&ticket) else { continue };
+            if deadline.is_some() {
+                query.deadline = deadline;
+            } else {
+                query.finish(Outcome::Declined);
             }
         }
+
         deadline
     }
 
@@ -205,10 +242,14 @@ impl Queries {
     /// Fails the queries whose deadline has passed, and returns the time of the next check.
     fn expire(&self, now: Instant) -> Option<Instant> {
         let mut pending = self.pending.borrow_mut();
-        for query in pending.values_mut().filter(|query| query.deadline.is_some_and(|deadline| deadline <= now)) {
-            query.finish(Outcome::Result(Err(StatusError::NoQuorum)));
+        for query in pending.values_mut() {
+            if query.deadline.is_some_and(|deadline| deadline <= now) {
+                query.finish(Outcome::Result(Err(StatusError::NoQuorum)));
+            }
         }
-        pending.values().filter_map(|query| query.deadline).min().map(|next| next.max(now + SWEEP_INTERVAL))
+
+        let earliest_deadline = pending.values().filter_map(|query| query.deadline).min()?;
+        Some(earliest_deadline.max(now + SWEEP_INTERVAL))
     }
 }
 

@@ -104,9 +104,9 @@ impl WorkerFactory {
     }
 
     /// Must be called on the worker's own thread, which runs an actix system.
-    fn new_worker(&self, parts: &Dependencies) -> Worker {
+    fn new_worker(&self, deps: &Dependencies) -> Worker {
         Worker {
-            deps: parts.clone(),
+            deps: deps.clone(),
             client_id_bytes_max: self.client_id_bytes_max,
             queue_qos_0: self.queue_qos_0,
             backup_token: self.backup_token.clone(),
@@ -120,7 +120,7 @@ impl WorkerFactory {
             heartbeat: self.heartbeat,
             write_limits: self.write_limits.clone(),
             request_metrics: RequestMetrics::new(),
-            batcher: StatusBatcher::open(Arc::clone(&parts.presence)),
+            batcher: StatusBatcher::open(Arc::clone(&deps.presence)),
             position_headers: PositionHeaders::default(),
         }
     }
@@ -190,34 +190,27 @@ impl WorkerThread {
 
     /// Returns this thread's worker, or a 503 error while the node is starting.
     pub fn worker(&self) -> Result<&Worker, Problem> {
-        let parts = self.factory.deps.get().ok_or(StatusError::NotReady)?;
-        Ok(self.worker.get_or_init(|| self.factory.new_worker(parts)))
+        let deps = self.factory.deps.get().ok_or(StatusError::NotReady)?;
+        Ok(self.worker.get_or_init(|| self.factory.new_worker(deps)))
     }
 
     async fn respond(&self, request: &mut Request) -> Response<Body> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let Some(route) = Route::from_path(request.path()) else {
-            return into_buffered(match (request.method(), request.path()) {
-                (&Method::OPTIONS, "*") => options(STATUS_METHODS),
-                (&Method::GET | &Method::HEAD, OPENAPI_PATH) => {
-                    uncached_response(StatusCode::OK, JSON, (self.factory.openapi_document)())
-                }
-                (&Method::OPTIONS, OPENAPI_PATH) => options(READ_METHODS),
-                (_, OPENAPI_PATH) => Problem::method_not_allowed(READ_METHODS).response(),
-                _ => Problem::NO_SUCH_ENDPOINT.response(),
-            });
+            return into_buffered(self.respond_without_route(request));
         };
-        let mut waited = false;
+
+        let mut is_long_poll = false;
         let mut response = if route.handles_method(request.method()) {
-            let answer = match self.worker() {
-                Ok(worker) => dispatch(worker, route, request, &mut waited).await,
+            let result = match self.worker() {
+                Ok(worker) => dispatch(worker, route, request, &mut is_long_poll).await,
                 Err(starting) => {
                     // Drain a small body, so that the client can read the error before the connection closes.
                     let _unread = body::ignore(request).await;
                     Err(starting)
                 }
             };
-            answer.unwrap_or_else(|problem| {
+            result.unwrap_or_else(|problem| {
                 into_buffered(name_rejected_token(problem, request).for_route(route).response())
             })
         } else if *request.method() == Method::OPTIONS {
@@ -225,16 +218,31 @@ impl WorkerThread {
         } else {
             into_buffered(Problem::method_not_allowed(route.methods()).response())
         };
+
         if request.head().connection_type() == ConnectionType::Upgrade {
             // Upgrades are not supported, and actix cannot reuse a connection that requested one.
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
+
         match route {
-            Route::Status if waited => self.request_metrics.record_long_poll_response(response.status()),
-            Route::Status => self.status_metrics.record_response(response.status(), began),
-            _ => self.request_metrics.record_response(route, response.status(), began),
+            Route::Status if is_long_poll => self.request_metrics.record_long_poll_response(response.status()),
+            Route::Status => self.status_metrics.record_response(response.status(), started_at),
+            _ => self.request_metrics.record_response(route, response.status(), started_at),
         }
         response
+    }
+
+    /// Serves `OPTIONS *` and the OpenAPI document. Any other path without a route gets 404.
+    fn respond_without_route(&self, request: &Request) -> Response<Bytes> {
+        match (request.method(), request.path()) {
+            (&Method::OPTIONS, "*") => options(STATUS_METHODS),
+            (&Method::GET | &Method::HEAD, OPENAPI_PATH) => {
+                uncached_response(StatusCode::OK, JSON, (self.factory.openapi_document)())
+            }
+            (&Method::OPTIONS, OPENAPI_PATH) => options(READ_METHODS),
+            (_, OPENAPI_PATH) => Problem::method_not_allowed(READ_METHODS).response(),
+            _ => Problem::NO_SUCH_ENDPOINT.response(),
+        }
     }
 }
 
@@ -252,7 +260,7 @@ async fn dispatch(
     worker: &Worker,
     route: Route,
     request: &mut Request,
-    waited: &mut bool,
+    is_long_poll: &mut bool,
 ) -> Result<Response<Body>, Problem> {
     match route {
         Route::Status => {
@@ -260,8 +268,8 @@ async fn dispatch(
                 traceparent(request),
                 || tracing::info_span!(target: trace::TRACE, "status query", otel.kind = "server"),
             );
-            let answer = status::handle(worker, request, waited).instrument(span).await;
-            answer.map(into_buffered)
+            let result = status::handle(worker, request, is_long_poll).instrument(span).await;
+            result.map(into_buffered)
         }
         // The other futures are boxed, so that the one of a status query stays small.
         Route::Batch => Box::pin(batch::handle(worker, request)).await.map(into_buffered),

@@ -22,7 +22,7 @@ const BLOCK_RULE: &str = "block_rule";
 /// Authenticates a data plane write. A token needs the role that may send messages through the management API, because a
 /// policy that allows every user to publish would also let a read-only token publish.
 pub(crate) async fn authenticate_writer(
-    parts: &Dependencies,
+    deps: &Dependencies,
     request: &Request,
     route: Route,
 ) -> Result<Arc<Account>, Problem> {
@@ -30,7 +30,7 @@ pub(crate) async fn authenticate_writer(
     if is_token && route.scopes().is_empty() {
         return Err(Problem::from(AuthError::Rejected).with_detail("this call accepts no token; log in as a user"));
     }
-    let account = authenticate(parts, request).await?;
+    let account = authenticate(deps, request).await?;
     route.check_restriction(&account.restriction)?;
     if is_token && account.role < Role::Operator {
         return Err(Problem::ROLE_TOO_LOW.with_detail("a token needs role operator to publish or to call a device"));
@@ -38,43 +38,43 @@ pub(crate) async fn authenticate_writer(
     Ok(account)
 }
 
-/// Keeps the error for a rejected token from blaming a password.
+/// The usual error for rejected credentials mentions a password. If the request had a token, this replaces its detail.
 pub fn name_rejected_token(problem: Problem, request: &Request) -> Problem {
-    if !has_bearer(request) || ![AuthError::Rejected, AuthError::Expired].map(Problem::from).contains(&problem) {
+    if !has_bearer(request) {
         return problem;
     }
-    // An ended sign-in is deleted, so it looks like any unknown token.
-    problem.with_detail(match authorization(request).and_then(|value| bearer::jwt(value.as_bytes())) {
+    if problem != Problem::from(AuthError::Rejected) && problem != Problem::from(AuthError::Expired) {
+        return problem;
+    }
+
+    let jwt = authorization(request).and_then(|value| bearer::jwt(value.as_bytes()));
+    let detail = match jwt {
         Some(jwt) if jwt.len() > JWT_BYTES_MAX => JWT_TOO_LARGE,
         Some(_) => "the JWT was rejected; `rollcall rejections` shows the cause",
+        // The token of a sign-in is deleted when the sign-in ends, so it looks like any unknown token.
         None => "the token is wrong, expired or revoked; if it is from a sign-in, run `rollcall login` again",
-    })
+    };
+    problem.with_detail(detail)
 }
 
 /// Authenticates a query or a management request, by an API token or as a user.
-pub async fn authenticate(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, Problem> {
-    let certificate = certificate(request);
-    // A certificate may be bound to a single client id.
-    let client_id = certificate.and_then(|_| requested_client_id(request));
+pub async fn authenticate(deps: &Dependencies, request: &Request) -> Result<Arc<Account>, Problem> {
+    // The client id matters only with a certificate, which may be bound to a single id.
+    let certificate = certificate(request).map(Arc::as_ref);
+    let client_id = if certificate.is_some() { requested_client_id(request) } else { None };
+
     let authorization = authorization(request).map(HeaderValue::as_bytes);
-    if authorization.is_some_and(|value| is_bearer(value) && bearer::jwt(value).is_some())
-        && is_cross_origin_write(request)
-    {
+    let has_jwt = authorization.is_some_and(|value| is_bearer(value) && bearer::jwt(value).is_some());
+    if has_jwt && is_cross_origin_write(request) {
         return Err(Problem::from(AuthError::Rejected).with_detail("a page of another origin cannot write with a JWT"));
     }
-    authenticate_credentials(
-        parts,
-        authorization,
-        certificate.map(|shown| &**shown),
-        client_id.as_ref(),
-        source_address(request),
-    )
-    .await
+
+    authenticate_credentials(deps, authorization, certificate, client_id.as_ref(), source_address(request)).await
 }
 
 /// Returns true if a block rule matches this user or source address.
-pub fn is_blocked(parts: &Dependencies, account: &Account, source: SourceAddress) -> bool {
-    parts.admission.explain(account, &PermissionRequest::connect(None, source)).decided_by == BLOCK_RULE
+pub fn is_blocked(deps: &Dependencies, account: &Account, source: SourceAddress) -> bool {
+    deps.admission.explain(account, &PermissionRequest::connect(None, source)).decided_by == BLOCK_RULE
 }
 
 pub fn source_address(request: &Request) -> SourceAddress {
@@ -84,7 +84,11 @@ pub fn source_address(request: &Request) -> SourceAddress {
 
 /// Returns the certificate's common name as the client id, if the request authenticates only with a certificate.
 pub(crate) fn certificate_client_id(request: &Request) -> Option<&str> {
-    certificate(request).filter(|_| authorization(request).is_none())?.common_name()
+    let certificate = certificate(request)?;
+    if authorization(request).is_some() {
+        return None;
+    }
+    certificate.common_name()
 }
 
 /// A copy of a request's credentials, kept to authenticate the reader of a long-lived stream again.
@@ -110,47 +114,48 @@ impl Credentials {
     }
 
     /// Authenticates the stored credentials.
-    pub(crate) async fn authenticate(&self, parts: &Dependencies) -> Result<Arc<Account>, Problem> {
+    pub(crate) async fn authenticate(&self, deps: &Dependencies) -> Result<Arc<Account>, Problem> {
         let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
-        authenticate_credentials(
-            parts,
-            authorization,
-            self.certificate.as_deref(),
-            self.client_id.as_ref(),
-            self.source,
-        )
-        .await
+        authenticate_credentials(deps, authorization, self.certificate.as_deref(), self.client_id.as_ref(), self.source)
+            .await
     }
 }
 
 /// The `Authorization` header takes precedence over a certificate, which then only supplies fields for policies. Cached
 /// credentials are accepted immediately; other passwords are hashed on another thread.
 async fn authenticate_credentials(
-    parts: &Dependencies,
+    deps: &Dependencies,
     authorization: Option<&[u8]>,
     certificate: Option<&PeerCertificate>,
     client_id: Option<&ClientId>,
     source: SourceAddress,
 ) -> Result<Arc<Account>, Problem> {
-    let shown = certificate.map(PeerCertificate::accepted_certificate).transpose().map_err(certificate_problem)?;
+    let mut accepted_certificate = None;
     if let Some(certificate) = certificate {
+        accepted_certificate = Some(certificate.accepted_certificate().map_err(certificate_problem)?);
+
         if authorization.is_none() {
-            // The authenticator runs first, because it publishes the event about a rejected certificate.
-            let account = certificate.authenticate(parts, client_id, source).await;
-            return certificate.check_revocation(parts).and(account).map_err(certificate_problem);
+            // The authenticator runs before the revocation check, because it publishes the event about a rejected
+            // certificate.
+            let account = certificate.authenticate(deps, client_id, source).await;
+            certificate.check_revocation(deps).map_err(certificate_problem)?;
+            return account.map_err(certificate_problem);
         }
-        certificate.check_revocation(parts).map_err(certificate_problem)?;
+        certificate.check_revocation(deps).map_err(certificate_problem)?;
     }
-    let basic = authorization.filter(|value| !is_bearer(value));
-    let account = match (basic.and_then(|value| parts.admission.cached_basic(value)), authorization) {
-        (Some(account), _) => account,
-        (None, Some(value)) if is_bearer(value) => bearer::authenticate(parts, value, source).await?,
-        (None, _) => {
-            let future = pin!(parts.admission.authenticate_basic(authorization, source));
-            InRuntime { runtime: &parts.runtime, future }.await?
-        }
+
+    let account = if let Some(value) = authorization
+        && is_bearer(value)
+    {
+        bearer::authenticate(deps, value, source).await?
+    } else if let Some(account) = authorization.and_then(|value| deps.admission.cached_basic(value)) {
+        account
+    } else {
+        let future = pin!(deps.admission.authenticate_basic(authorization, source));
+        InRuntime { runtime: &deps.runtime, future }.await?
     };
-    Ok(account.with_certificate(shown))
+
+    Ok(account.with_certificate(accepted_certificate))
 }
 
 fn certificate_problem(error: AuthError) -> Problem {
@@ -175,7 +180,8 @@ fn requested_client_id(request: &Request) -> Option<ClientId> {
     query_client_id(request.uri().query(), CLIENT_ID_BYTES_MAX).ok().flatten()
 }
 
-/// An authenticating proxy turns its cookie into a JWT, even for a form that another site submits.
+/// Returns true if a browser sent this write from another origin. An authenticating proxy turns its cookie into a JWT
+/// even for a form that another site submits, so such a JWT does not show that the user intended the request.
 fn is_cross_origin_write(request: &Request) -> bool {
     let site = request.head().headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
     !request.method().is_safe() && matches!(site, Some(b"cross-site" | b"same-site"))
