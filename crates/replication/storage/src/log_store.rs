@@ -93,11 +93,13 @@ impl LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-        let (next, truncations) = {
+
+        // The lock is not held while the entries are encoded and wait for capacity.
+        let (append_position, truncations) = {
             let view = self.group.view();
             (view.extent.next_append_position(), view.truncations)
         };
-        let encoded = match self.encode(&entries, next) {
+        let encoded = match self.encode(&entries, append_position) {
             Ok(encoded) => encoded,
             Err(error) => return Err((error, callback)),
         };
@@ -105,21 +107,26 @@ impl LogStore {
             Ok(permit) => permit,
             Err(error) => return Err((error, callback)),
         };
+
+        // The encoding depends on the end of the log, which must not have changed meanwhile.
         let mut view = self.group.view();
-        if view.extent.next_append_position() != next || view.truncations != truncations {
+        if view.extent.next_append_position() != append_position || view.truncations != truncations {
             let error =
                 io::Error::new(io::ErrorKind::InvalidInput, "the log was modified by another writer during an append");
             return Err((error, callback));
         }
+
         let sizes: Vec<(u64, usize)> = encoded.iter().map(|entry| (entry.index, entry.bytes)).collect();
         let kind = WriteOpKind::Append { entries: encoded, last, truncations, done: callback };
-        if let Err(refused) = self.push(kind, permit) {
-            let callback = match refused.kind {
+        if let Err(rejected) = self.push(kind, permit) {
+            let callback = match rejected.kind {
                 WriteOpKind::Append { done, .. } => done,
                 _ => IOFlushed::noop(),
             };
             return Err((self.unavailable_error(), callback));
         }
+
+        // Readers see the entries at once. The callback reports when they are durable.
         for ((index, bytes), entry) in sizes.into_iter().zip(entries) {
             view.extent.append(index, entry.log_id);
             view.cache.push(index, entry, bytes);
@@ -127,25 +134,30 @@ impl LogStore {
         Ok(())
     }
 
-    fn encode(&self, entries: &[Entry], next: Option<(u64, u64)>) -> io::Result<Vec<record::EncodedEntry>> {
-        let mut next = next;
+    /// Encodes consecutive entries. `position` holds the index that the first one must have and the term of the entry
+    /// before it, or is `None` if the log may start at any index.
+    fn encode(&self, entries: &[Entry], mut position: Option<(u64, u64)>) -> io::Result<Vec<record::EncodedEntry>> {
         let mut encoded = Vec::with_capacity(entries.len());
+
         for entry in entries {
             let LogId { leader_id, index } = entry.log_id;
-            if let Some((expected, _)) = next
+            let (expected_index, previous_term) = position.unzip();
+            if let Some(expected) = expected_index
                 && expected != index
             {
                 let message =
                     format!("cannot append entry {index}: the log of {} continues at {expected}", self.group.id);
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
             }
+
             let record = match self.journal {
                 Some(_) => journal::record::encode_entry(self.group.id, entry),
-                None => record::encode_entry(self.group.id, next.map(|(_, term)| term), entry),
+                None => record::encode_entry(self.group.id, previous_term, entry),
             };
             encoded.push(record.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?);
-            next = Some((index + 1, leader_id.term));
+            position = Some((index + 1, leader_id.term));
         }
+
         Ok(encoded)
     }
 
@@ -166,32 +178,41 @@ impl LogStore {
     /// Makes one attempt to read log entries. Returns `None` if the log was truncated during the read, or if entries
     /// still to be read were purged.
     async fn try_read(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Option<Vec<Entry>>> {
-        let (mut at, truncations) = {
+        let (mut next_index, truncations) = {
             let view = self.group.view();
             (range.start.max(view.extent.first), view.truncations)
         };
         let mut entries = Vec::new();
+
+        // The cache holds the end of the log. It may evict entries during a disk read, so several reads may be needed.
         loop {
-            let stored = {
+            let on_disk = {
                 let view = self.group.view();
-                if view.truncations != truncations || view.extent.first > at {
+                if view.truncations != truncations || view.extent.first > next_index {
                     return Ok(None);
                 }
-                let end = range.end.min(view.extent.end());
-                if at >= end || at >= view.cache.first_index() || (bytes_max.is_some() && !entries.is_empty()) {
-                    if bytes_max.is_none() || entries.is_empty() {
-                        entries.extend(view.cache.read(at..end, bytes_max));
-                    }
+
+                // A read with a size limit ends after one disk read, which may have stopped at the limit.
+                if bytes_max.is_some() && !entries.is_empty() {
                     return Ok(Some(entries));
                 }
-                at..end.min(view.cache.first_index())
+
+                let end = range.end.min(view.extent.end());
+                if next_index >= end || next_index >= view.cache.first_index() {
+                    entries.extend(view.cache.read(next_index..end, bytes_max));
+                    return Ok(Some(entries));
+                }
+
+                next_index..end.min(view.cache.first_index())
             };
-            at = stored.end;
-            match self.read_from_disk(stored.clone(), bytes_max).await {
+            next_index = on_disk.end;
+
+            match self.read_from_disk(on_disk.clone(), bytes_max).await {
                 Ok(more) => entries.extend(more),
                 // A concurrent truncation or purge may have removed the missing entries.
-                Err(_) if self.changed_during_read(&stored, truncations) => return Ok(None),
+                Err(_) if self.changed_during_read(&on_disk, truncations) => return Ok(None),
                 Err(error) => {
+                    // An error during a shutdown is not a failure of the disk.
                     let is_open = self.journal.is_some() || self.group.tree().is_some();
                     if error.kind() != io::ErrorKind::Interrupted && is_open {
                         self.shared.health.fail(&error);
@@ -214,11 +235,13 @@ impl LogStore {
             (None, Some(tree)) => tokio::task::spawn_blocking(move || read_tree(group, &tree, range, bytes_max)),
             (None, None) => return Err(self.unavailable_error()),
         };
-        reading.await.map_err(|error| match error.is_cancelled() {
+
+        match reading.await {
+            Ok(result) => result,
             // The runtime is shutting down, which is not a disk failure.
-            true => io::Error::new(io::ErrorKind::Interrupted, error),
-            false => disk_error("reading the database", &error),
-        })?
+            Err(error) if error.is_cancelled() => Err(io::Error::new(io::ErrorKind::Interrupted, error)),
+            Err(error) => Err(disk_error("reading the database", &error)),
+        }
     }
 }
 

@@ -99,58 +99,74 @@ impl Appender {
     pub(crate) fn needs_compaction(&self) -> bool {
         let JournalState { index, segment_ends, first_segment, .. } = &self.state;
         let index = index.lock();
-        let allowed = self.config.compaction_threshold_bytes.max(2 * index.live_bytes());
-        *first_segment < self.active_segment.number
-            && (!index.has_live_records(*first_segment) || segment_ends.values().sum::<u64>() > allowed)
+
+        // The active segment is never compacted.
+        if *first_segment >= self.active_segment.number {
+            return false;
+        }
+        if !index.has_live_records(*first_segment) {
+            return true;
+        }
+
+        // Copying live records pays only if the journal is large and more than half of it is obsolete.
+        let journal_bytes: u64 = segment_ends.values().sum();
+        journal_bytes > self.config.compaction_threshold_bytes.max(2 * index.live_bytes())
     }
 
     /// Writes the values and the changed log metadata with one sync, then makes them readable. Returns the bytes
     /// written.
     pub(crate) fn commit(&mut self, values: Vec<(RecordKey, Bytes)>) -> io::Result<u64> {
         // Compacted records come first, so that a new value with the same key replaces them.
-        let mut all = self.compact(values.iter().map(|(_, body)| body.len() as u64).sum())?;
-        all.extend(values);
+        let new_bytes = values.iter().map(|(_, body)| body.len() as u64).sum();
+        let mut records = self.compact(new_bytes)?;
+        records.extend(values);
+
+        // Encode the records, and note where each will be in the segment.
         let start = self.next_offset().map_err(|error| disk_error("creating a journal segment", &error))?;
-        let mut buffer =
-            Vec::with_capacity(RECORD_OVERHEAD_BYTES + all.iter().map(|(_, body)| body.len()).sum::<usize>());
-        let mut located = Vec::with_capacity(all.len());
-        for (key, body) in all {
+        let body_bytes: usize = records.iter().map(|(_, body)| body.len()).sum();
+        let mut buffer = Vec::with_capacity(RECORD_OVERHEAD_BYTES + body_bytes);
+        let mut locations = Vec::with_capacity(records.len());
+        for (key, body) in records {
             self.dirty_groups.insert(key.group);
             let offset = start + buffer.len() as u64;
             let length =
                 record::encode(&mut buffer, self.active_segment.address(offset), &RecordHeader::Value(key), &body)?;
             let segment = Arc::clone(&self.active_segment);
-            located.push((key, RecordLocation { segment, offset, length, is_excerpt: key.is_excerpt }));
+            locations.push((key, RecordLocation { segment, offset, length, is_excerpt: key.is_excerpt }));
         }
-        let marks = self.take_dirty_metadata();
+
+        // The records count only once the commit record follows them, which makes the write atomic.
+        let changed_metadata = self.take_dirty_metadata();
         self.state.sequence += 1;
         let JournalState { sequence, first_segment, .. } = self.state;
         let address = self.active_segment.address(start + buffer.len() as u64);
-        record::encode(
-            &mut buffer,
-            address,
-            &RecordHeader::Commit(Commit { sequence, first_segment, marks: marks.clone() }),
-            &[],
-        )?;
+        let commit = Commit { sequence, first_segment, marks: changed_metadata.clone() };
+        record::encode(&mut buffer, address, &RecordHeader::Commit(commit), &[])?;
+
         let bytes = buffer.len() as u64;
         self.write(start, buffer).map_err(|error| disk_error("writing the journal", &error))?;
         self.sync().map_err(|error| disk_error("syncing the journal", &error))?;
-        let revisions = marks.iter().map(|(group, mark)| (*group, mark.revision));
+
+        // The witness lets a restart detect that the end of the journal was lost.
+        let revisions = changed_metadata.iter().map(|(group, metadata)| (*group, metadata.revision));
         self.witness.write(revisions).map_err(|error| disk_error("writing the witness", &error))?;
         if self.config.witness_sync_delay.is_zero() {
             self.sync_witness()?;
         }
+
         self.state.segment_ends.insert(self.active_segment.number, start + bytes);
-        self.state.index.lock().commit(located, &marks);
+        self.state.index.lock().commit(locations, &changed_metadata);
         Ok(bytes)
     }
 
     /// Deletes the segment files that the last commit record has declared obsolete.
     pub(crate) fn delete_obsolete_segments(&mut self) -> io::Result<()> {
         let JournalState { segment_ends, first_segment, .. } = &mut self.state;
-        while let Some(retired) = segment_ends.first_entry().filter(|first| *first.key() < *first_segment) {
-            let deleted = self.folder.delete(retired.remove_entry().0);
-            deleted.map_err(|error| disk_error("deleting a segment of the journal", &error))?;
+        while let Some(oldest) = segment_ends.first_entry()
+            && *oldest.key() < *first_segment
+        {
+            let (number, _) = oldest.remove_entry();
+            self.folder.delete(number).map_err(|error| disk_error("deleting a segment of the journal", &error))?;
         }
         Ok(())
     }
@@ -166,27 +182,36 @@ impl Appender {
         if !self.needs_compaction() {
             return Ok(copies);
         }
-        let first = self.state.first_segment;
-        if !self.state.index.lock().has_live_records(first) {
+
+        // Once the oldest segment has no live record, this write declares it obsolete. The segment may hold a group's
+        // latest log metadata, so the write repeats that of all groups.
+        let oldest = self.state.first_segment;
+        if !self.state.index.lock().has_live_records(oldest) {
             self.state.first_segment += 1;
             self.dirty_groups.extend(self.state.log_metadata.keys());
             self.to_copy = Vec::new();
             return Ok(copies);
         }
+
         if self.to_copy.is_empty() {
-            self.to_copy = self.state.index.lock().live_keys_in_segment(first);
+            self.to_copy = self.state.index.lock().live_keys_in_segment(oldest);
             self.to_copy.sort_unstable_by_key(|(offset, _)| Reverse(*offset));
         }
-        let mut copied = 0;
-        while copied < COMPACTION_STEP_BYTES + 2 * new_bytes
+
+        let mut copied_bytes = 0;
+        while copied_bytes < COMPACTION_STEP_BYTES + 2 * new_bytes
             && let Some((_, key)) = self.to_copy.pop()
         {
+            // The record may have been released or replaced since it was listed.
             let location = self.state.index.lock().get(key).cloned();
-            if let Some(location) = location.filter(|location| location.segment.number == first) {
-                copied += location.disk_bytes();
+            if let Some(location) = location
+                && location.segment.number == oldest
+            {
+                copied_bytes += location.disk_bytes();
                 copies.push((key, location.read(key)?));
             }
         }
+
         Ok(copies)
     }
 
@@ -201,17 +226,19 @@ impl Appender {
         Ok(0)
     }
 
+    /// Returns the log metadata of the groups that have changed since the last write, each under its next revision.
     fn take_dirty_metadata(&mut self) -> Vec<(GroupId, LogMetadata)> {
-        let next = |group| {
-            let mark = self.state.log_metadata.entry(group).or_default();
-            mark.revision += 1;
+        let next_revision = |group| {
+            let metadata = self.state.log_metadata.entry(group).or_default();
+            metadata.revision += 1;
             #[cfg(feature = "mutants")]
-            mark.vote.take_if(|_| rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on());
-            (group, *mark)
+            metadata.vote.take_if(|_| rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on());
+            (group, *metadata)
         };
-        std::mem::take(&mut self.dirty_groups).into_iter().map(next).collect()
+        std::mem::take(&mut self.dirty_groups).into_iter().map(next_revision).collect()
     }
 
+    /// Writes the buffer at offset `start` of the active segment. A small write that extends the file is padded.
     fn write(&mut self, start: u64, mut buffer: Vec<u8>) -> io::Result<()> {
         let end = start + buffer.len() as u64;
         if end > self.file_bytes && end - start <= PADDED_WRITE_BYTES_MAX {

@@ -80,30 +80,45 @@ impl Writer {
     }
 
     fn write_loop(&mut self) -> io::Result<()> {
-        let (shared, mut commit_due, mut witness_due) = (Arc::clone(&self.shared), None, None);
+        let shared = Arc::clone(&self.shared);
+        let mut commit_due = None;
+        let mut witness_due = None;
+
         loop {
+            // Wait for writes until the next background task is due. Compaction continues without a pause.
             let is_compacting = self.appender.needs_compaction();
-            let look = Instant::now() + if is_compacting { Duration::ZERO } else { COMPACTION_CHECK_INTERVAL };
-            let taken = self.journal.queue.pop_batch([Some(look), commit_due, witness_due].into_iter().flatten().min());
+            let pause = if is_compacting { Duration::ZERO } else { COMPACTION_CHECK_INTERVAL };
+            let compaction_due = Instant::now() + pause;
+            let deadline = [Some(compaction_due), commit_due, witness_due].into_iter().flatten().min();
+            let batch = self.journal.queue.pop_batch(deadline);
+
             let _write = shared.writes.start(WriterThread::Journal);
-            let is_awaited = taken.ops.iter().any(|op| op.kind.has_waiter());
-            self.staged.extend(taken.ops);
+            let has_waiter = batch.ops.iter().any(|op| op.kind.has_waiter());
+            self.staged.extend(batch.ops);
             self.shared.health.check()?;
             let now = Instant::now();
-            let is_due = |due: &mut Option<Instant>, delay| taken.closed || now >= *due.get_or_insert(now + delay);
-            if is_awaited
-                || is_compacting
-                || (!self.staged.is_empty() && is_due(&mut commit_due, BACKGROUND_WRITE_DELAY))
-            {
+
+            // Writes for which no caller waits are delayed, so that they can share the sync of a later write.
+            let mut must_commit = has_waiter || is_compacting;
+            if !must_commit && !self.staged.is_empty() {
+                let due_at = *commit_due.get_or_insert(now + BACKGROUND_WRITE_DELAY);
+                must_commit = batch.closed || now >= due_at;
+            }
+            if must_commit {
                 self.commit()?;
                 self.appender.delete_obsolete_segments()?;
                 commit_due = None;
             }
-            if self.appender.witness.is_unsynced() && is_due(&mut witness_due, self.shared.config.witness_sync_delay) {
-                self.appender.sync_witness()?;
-                witness_due = None;
+
+            if self.appender.witness.is_unsynced() {
+                let due_at = *witness_due.get_or_insert(now + self.shared.config.witness_sync_delay);
+                if batch.closed || now >= due_at {
+                    self.appender.sync_witness()?;
+                    witness_due = None;
+                }
             }
-            if taken.closed {
+
+            if batch.closed {
                 return Ok(());
             }
         }
@@ -111,16 +126,18 @@ impl Writer {
 
     /// Makes all staged writes durable, then acknowledges them. On an error, none is acknowledged.
     fn commit(&mut self) -> io::Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let values = self.take_values();
         let entries = values.len();
         let bytes = self.appender.commit(values)?;
         let metrics = &self.shared.metrics;
-        metrics.sync_seconds.record(begun.elapsed());
+        metrics.sync_seconds.record(started_at.elapsed());
         metrics.commits.increment(1);
         metrics.commit_entries.record(entries as f64);
         metrics.commit_bytes.record(bytes as f64);
         self.shared.commits.fetch_add(1, Ordering::Relaxed);
+
+        // Show each durable write to the group's readers, and then notify its caller.
         for op in self.staged.drain(..) {
             if matches!(op.kind, WriteOpKind::Erase { .. }) {
                 self.journal.index.lock().release_all(op.group.id);
@@ -134,8 +151,8 @@ impl Writer {
                 _ => {}
             }
             drop(view);
-            if let Some(waiting) = WriteWaiter::from_op(op.kind) {
-                waiting.complete(Ok(()));
+            if let Some(waiter) = WriteWaiter::from_op(op.kind) {
+                waiter.complete(Ok(()));
             }
         }
         Ok(())
@@ -146,11 +163,11 @@ impl Writer {
         let mut values = Vec::new();
         for op in &mut self.staged {
             let group = op.group.id;
-            let mark = self.appender.metadata_mut(group);
+            let metadata = self.appender.metadata_mut(group);
             match &mut op.kind {
                 WriteOpKind::Append { entries, last, .. } => {
                     if let Some(first) = entries.first() {
-                        mark.extent.append(first.index, *last);
+                        metadata.extent.append(first.index, *last);
                     }
                     for entry in entries.drain(..) {
                         let key = RecordKey { group, index: entry.index, is_excerpt: false };
@@ -162,11 +179,11 @@ impl Writer {
                         excerpts.drain(..).map(|(index, body)| (RecordKey { group, index, is_excerpt: true }, body)),
                     );
                 }
-                WriteOpKind::Vote { vote, .. } => mark.vote = Some(*vote),
-                WriteOpKind::Truncate { after, .. } => mark.extent.truncate_after(*after),
-                WriteOpKind::Erase { .. } => mark.erase(),
-                WriteOpKind::Purge { upto } => mark.extent.purge(*upto),
-                WriteOpKind::Committed { committed } => mark.committed = *committed,
+                WriteOpKind::Vote { vote, .. } => metadata.vote = Some(*vote),
+                WriteOpKind::Truncate { after, .. } => metadata.extent.truncate_after(*after),
+                WriteOpKind::Erase { .. } => metadata.erase(),
+                WriteOpKind::Purge { upto } => metadata.extent.purge(*upto),
+                WriteOpKind::Committed { committed } => metadata.committed = *committed,
             }
         }
         values

@@ -161,12 +161,13 @@ impl Queue {
         if state.closed {
             return Err(op);
         }
-        let wakes = op.kind.has_waiter() || !state.is_in_short_wait;
+        let must_wake_writer = op.kind.has_waiter() || !state.is_in_short_wait;
         state.ops.push_back(op);
         drop(state);
-        if wakes {
+        if must_wake_writer {
             // Polling `yield_now` once makes tokio defer the wake-up, without suspending the caller.
-            let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
+            let writer_waker = Waker::from(Arc::clone(self));
+            let _ = pin!(yield_now()).poll(&mut Context::from_waker(&writer_waker));
         }
         Ok(())
     }
@@ -193,6 +194,8 @@ impl Queue {
                 }
             }
         }
+
+        // The first write is always taken, even if it exceeds the limit.
         let mut units = 0usize;
         let mut ops = Vec::new();
         while let Some(op) = state.ops.front() {

@@ -11,7 +11,7 @@ use crate::{
     log::{
         group::GroupLog,
         purge::Purger,
-        queue::{BACKGROUND_WRITE_DELAY, Queue, WriteOp, WriteOpKind, WriteWaiter},
+        queue::{BACKGROUND_WRITE_DELAY, DequeuedBatch, Queue, WriteOp, WriteOpKind, WriteWaiter},
         record::{EntryKey, METADATA_KEY, entry_key, parse_entry_key},
         witness::Witness,
     },
@@ -55,15 +55,15 @@ impl SharedState {
     pub(crate) fn fail_pending_writes(&self, queue: &Queue, staged: impl IntoIterator<Item = WriteWaiter>) {
         queue.close();
         let error = || self.health.check().err().unwrap_or_else(|| io::Error::other("the store is closed"));
-        for waiting in staged {
-            waiting.complete(Err(error()));
+        for waiter in staged {
+            waiter.complete(Err(error()));
         }
         loop {
-            let taken = queue.pop_batch(None);
-            for waiting in taken.ops.into_iter().filter_map(|op| WriteWaiter::from_op(op.kind)) {
-                waiting.complete(Err(error()));
+            let batch = queue.pop_batch(None);
+            for waiter in batch.ops.into_iter().filter_map(|op| WriteWaiter::from_op(op.kind)) {
+                waiter.complete(Err(error()));
             }
-            if taken.closed {
+            if batch.closed {
                 return;
             }
         }
@@ -119,25 +119,39 @@ impl Writer {
     }
 
     fn write_loop(&mut self, staged: &mut StagedWrites) {
-        let (shared, mut witness_due) = (Arc::clone(&self.shared), None);
+        let shared = Arc::clone(&self.shared);
+        let mut witness_due = None;
+
         loop {
-            let taken = self.shared.queue.pop_batch(self.next_deadline(staged, witness_due));
+            let batch = self.shared.queue.pop_batch(self.next_deadline(staged, witness_due));
+            let is_last = batch.closed;
             let _write = shared.writes.start(WriterThread::Database);
-            let idle = taken.ops.is_empty();
-            let step = self.process_batch(taken.ops, taken.closed, staged).and_then(|()| {
-                let deleted = self.purger.run_steps(idle && !taken.closed)?;
-                self.shared.purged_values.fetch_add(deleted, Ordering::Relaxed);
-                self.shared.metrics.purged.increment(deleted);
-                self.sync_witness(taken.closed, &mut witness_due)
-            });
-            if let Err(error) = step {
+
+            if let Err(error) = self.write_once(batch, staged, &mut witness_due) {
                 self.shared.health.fail(&error);
                 return;
             }
-            if taken.closed {
+            if is_last {
                 return;
             }
         }
+    }
+
+    /// Processes the dequeued writes, and then does the background work: deleting purged entries and syncing the witness.
+    fn write_once(
+        &mut self,
+        batch: DequeuedBatch,
+        staged: &mut StagedWrites,
+        witness_due: &mut Option<Instant>,
+    ) -> io::Result<()> {
+        let is_idle = batch.ops.is_empty() && !batch.closed;
+        self.process_batch(batch.ops, batch.closed, staged)?;
+
+        let deleted = self.purger.run_steps(is_idle)?;
+        self.shared.purged_values.fetch_add(deleted, Ordering::Relaxed);
+        self.shared.metrics.purged.increment(deleted);
+
+        self.sync_witness(batch.closed, witness_due)
     }
 
     /// Returns the deadline for waiting on the queue: now if purged entries remain to be deleted, otherwise the next
@@ -146,13 +160,14 @@ impl Writer {
         if self.purger.has_work() {
             return Some(Instant::now());
         }
-        let unawaited_due = staged.first_background_write_at.map(|since| since + BACKGROUND_WRITE_DELAY);
-        match (unawaited_due, witness_due) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
+        let commit_due = staged.first_background_write_at.map(|since| since + BACKGROUND_WRITE_DELAY);
+        match (commit_due, witness_due) {
+            (Some(commit), Some(witness)) => Some(commit.min(witness)),
+            (commit, witness) => commit.or(witness),
         }
     }
 
+    /// Stages the writes. Commits them if a caller waits, if a background write is overdue, or if the store is closing.
     fn process_batch(&mut self, ops: Vec<WriteOp>, closing: bool, staged: &mut StagedWrites) -> io::Result<()> {
         let mut ops = ops.into_iter();
         for op in ops.by_ref() {
@@ -169,6 +184,7 @@ impl Writer {
         Ok(())
     }
 
+    /// Adds one write to the next commit, and applies it to the writer's copy of the group's log metadata.
     fn stage(&mut self, op: WriteOp, staged: &mut StagedWrites) -> io::Result<()> {
         if op.kind.has_waiter() {
             staged.has_waiter = true;
@@ -177,63 +193,65 @@ impl Writer {
         }
         let WriteOp { group, kind, permit } = op;
         staged.permits.push(permit);
-        let target = staged.groups.entry(group.id).or_insert_with(|| StagedGroup {
+        let staged_group = staged.groups.entry(group.id).or_insert_with(|| StagedGroup {
             group: Arc::clone(&group),
             values: BTreeMap::new(),
             durable_end: None,
             has_vote: false,
             purge_from: None,
         });
-        let mut written = group.writer_state();
-        let mark = &mut written.metadata;
+        let mut writer_state = group.writer_state();
+        let metadata = &mut writer_state.metadata;
         match kind {
             WriteOpKind::Append { entries, last, truncations, done } => {
                 if let Some(first) = entries.first() {
-                    mark.extent.append(first.index, last);
+                    metadata.extent.append(first.index, last);
                 }
                 staged.entries += entries.len() as u64;
                 for entry in entries {
                     staged.bytes += entry.bytes;
                     for (part, value) in (0..).zip(entry.parts) {
-                        target.values.insert(entry_key(entry.index, part), Some(value));
+                        staged_group.values.insert(entry_key(entry.index, part), Some(value));
                     }
                 }
-                target.durable_end = Some((mark.extent.end(), truncations));
+                staged_group.durable_end = Some((metadata.extent.end(), truncations));
                 staged.waiters.push(WriteWaiter::Append(done));
             }
             WriteOpKind::Vote { vote, done } => {
-                mark.vote = Some(vote);
-                target.has_vote = true;
+                metadata.vote = Some(vote);
+                staged_group.has_vote = true;
                 staged.waiters.push(WriteWaiter::Other(done));
             }
             WriteOpKind::Truncate { after, done } => {
                 staged.waiters.push(WriteWaiter::Other(done));
-                mark.extent.truncate_after(after);
-                target.remove_from(mark.extent.end())?;
+                metadata.extent.truncate_after(after);
+                staged_group.remove_from(metadata.extent.end())?;
             }
             WriteOpKind::Erase { done } => {
                 staged.waiters.push(WriteWaiter::Other(done));
-                mark.erase();
-                (written.pending_deletion, target.purge_from, target.durable_end) = (None, None, None);
-                target.remove_from(0)?;
+                metadata.erase();
+                writer_state.pending_deletion = None;
+                staged_group.purge_from = None;
+                staged_group.durable_end = None;
+                staged_group.remove_from(0)?;
             }
             WriteOpKind::Excerpts { done, .. } => drop(done.send(Err(io::ErrorKind::Unsupported.into()))),
             WriteOpKind::Purge { upto } => {
-                target.purge_from.get_or_insert(mark.extent.first);
-                mark.extent.purge(upto);
+                staged_group.purge_from.get_or_insert(metadata.extent.first);
+                metadata.extent.purge(upto);
             }
-            WriteOpKind::Committed { committed } => mark.committed = committed,
+            WriteOpKind::Committed { committed } => metadata.committed = committed,
         }
         Ok(())
     }
 
     /// Makes all staged writes durable, then acknowledges them. On an error, none is acknowledged.
     fn commit(&mut self, staged: &mut StagedWrites) -> io::Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_append");
         #[cfg(feature = "mutants")]
-        let votes = staged.groups.values().any(|target| target.has_vote);
+        let has_vote = staged.groups.values().any(|staged_group| staged_group.has_vote);
         let revisions = self.apply(staged)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("appended");
@@ -243,12 +261,12 @@ impl Writer {
             self.sync_database = Box::new(|| Ok(()));
         }
         #[cfg(feature = "mutants")]
-        if votes {
+        if has_vote {
             rollcall_contracts::crash_points::pass("before_vote_sync");
         }
         (self.sync_database)().map_err(|error| disk_error("syncing the database", &error))?;
         #[cfg(feature = "mutants")]
-        if votes {
+        if has_vote {
             rollcall_contracts::crash_points::pass("vote_synced");
         }
         #[cfg(feature = "mutants")]
@@ -261,16 +279,16 @@ impl Writer {
         rollcall_contracts::crash_points::pass("witness_written");
         let staged = std::mem::take(staged);
         let metrics = &self.shared.metrics;
-        metrics.sync_seconds.record(begun.elapsed());
+        metrics.sync_seconds.record(started_at.elapsed());
         metrics.commits.increment(1);
         metrics.commit_entries.record(staged.entries as f64);
         metrics.commit_bytes.record(staged.bytes as f64);
         self.shared.commits.fetch_add(1, Ordering::Relaxed);
-        for target in staged.groups.values() {
-            target.publish();
+        for staged_group in staged.groups.values() {
+            staged_group.publish();
         }
-        for waiting in staged.waiters {
-            waiting.complete(Ok(()));
+        for waiter in staged.waiters {
+            waiter.complete(Ok(()));
         }
         self.purger.add_credit(staged.entries);
         Ok(())
@@ -279,32 +297,40 @@ impl Writer {
     /// Writes the dequeued changes to sled, atomically for each group. Returns each group's new batch sequence
     /// number, for the witness.
     fn apply(&mut self, staged: &mut StagedWrites) -> io::Result<Vec<(GroupId, u64)>> {
-        let (mut trees, mut batches, mut metadata_only) = (Vec::new(), Vec::new(), Vec::new());
+        let mut trees = Vec::new();
+        let mut batches = Vec::new();
+        let mut metadata_only = Vec::new();
         let mut revisions = Vec::with_capacity(staged.groups.len());
-        for target in staged.groups.values_mut() {
-            let (metadata, revision) = target.next_metadata()?;
-            revisions.push((target.group.id, revision));
-            if target.values.is_empty() {
-                metadata_only.push((target.tree()?, metadata));
+        for staged_group in staged.groups.values_mut() {
+            let (metadata, revision) = staged_group.next_metadata()?;
+            revisions.push((staged_group.group.id, revision));
+            if staged_group.values.is_empty() {
+                metadata_only.push((staged_group.tree()?, metadata));
             } else {
-                trees.push(target.tree()?);
-                batches.push(target.build_batch(metadata));
+                trees.push(staged_group.tree()?);
+                batches.push(staged_group.build_batch(metadata));
             }
         }
-        let failed = |error: sled::Error| disk_error("writing to the database", &error);
-        apply_batches(&trees, batches).map_err(failed)?;
-        // One value is atomic by itself. These come last, because sled begins a new write for a batch.
+
+        let write_error = |error: sled::Error| disk_error("writing to the database", &error);
+        apply_batches(&trees, batches).map_err(write_error)?;
+
+        // A group that changes only its metadata needs no batch, because one value is atomic by itself. These values
+        // come last, because sled begins a new write for a batch.
         for (tree, metadata) in metadata_only {
-            tree.insert(METADATA_KEY, metadata).map_err(failed)?;
+            tree.insert(METADATA_KEY, metadata).map_err(write_error)?;
         }
-        for target in staged.groups.values() {
-            if let Some(from) = target.purge_from {
-                let mut written = target.group.writer_state();
-                let extent = written.metadata.extent;
-                written.schedule_deletion(from, extent);
-                self.purger.add(&target.group);
+
+        // A purge only changes the metadata. The purger deletes the entries later.
+        for staged_group in staged.groups.values() {
+            if let Some(from) = staged_group.purge_from {
+                let mut writer_state = staged_group.group.writer_state();
+                let extent = writer_state.metadata.extent;
+                writer_state.schedule_deletion(from, extent);
+                self.purger.add(&staged_group.group);
             }
         }
+
         Ok(revisions)
     }
 
@@ -315,8 +341,8 @@ impl Writer {
             return Ok(());
         }
         let now = Instant::now();
-        let at = *due.get_or_insert_with(|| now + self.shared.config.witness_sync_delay);
-        if closing || now >= at {
+        let due_at = *due.get_or_insert_with(|| now + self.shared.config.witness_sync_delay);
+        if closing || now >= due_at {
             self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))?;
             *due = None;
         }
@@ -353,7 +379,8 @@ impl StagedGroup {
         let tree = self.tree()?;
         for key in tree.range(start..).keys() {
             let key = key.map_err(|error| disk_error("reading the database", &error))?;
-            if let (Some(_), Ok(key)) = (parse_entry_key(&key), EntryKey::try_from(key.as_ref())) {
+            let is_entry = parse_entry_key(&key).is_some();
+            if is_entry && let Ok(key) = EntryKey::try_from(key.as_ref()) {
                 self.values.insert(key, None);
             }
         }
@@ -362,17 +389,17 @@ impl StagedGroup {
 
     /// Returns the encoded log metadata for the group's next batch, and its sequence number.
     fn next_metadata(&self) -> io::Result<(Vec<u8>, u64)> {
-        let mark = {
-            let mut written = self.group.writer_state();
-            written.metadata.revision += 1;
-            written.metadata
+        let metadata = {
+            let mut writer_state = self.group.writer_state();
+            writer_state.metadata.revision += 1;
+            writer_state.metadata
         };
         #[cfg(feature = "mutants")]
-        let mark = crate::log::record::LogMetadata {
-            vote: mark.vote.filter(|_| !rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on()),
-            ..mark
+        let metadata = crate::log::record::LogMetadata {
+            vote: metadata.vote.filter(|_| !rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on()),
+            ..metadata
         };
-        Ok((mark.encode(self.group.id).map_err(io::Error::other)?, mark.revision))
+        Ok((metadata.encode(self.group.id).map_err(io::Error::other)?, metadata.revision))
     }
 
     fn build_batch(&mut self, metadata: Vec<u8>) -> sled::Batch {
@@ -389,11 +416,13 @@ impl StagedGroup {
 
     /// Updates the readers' view with the vote and entries that are now durable.
     fn publish(&self) {
-        let vote = self.has_vote.then(|| self.group.writer_state().metadata.vote).flatten();
+        let vote = if self.has_vote { self.group.writer_state().metadata.vote } else { None };
         let mut view = self.group.view();
         if vote.is_some() {
             view.vote = vote;
         }
+
+        // After a later truncation, other entries may have these indexes, and they are not durable yet.
         if let Some((end, truncations)) = self.durable_end
             && truncations == view.truncations
         {
