@@ -71,7 +71,7 @@ impl ClientFilter {
     /// Checks every field except the prefix, which the caller applies as the scan range.
     pub(crate) fn accepts(&self, record: &Record, real_time: &RealTime) -> bool {
         let online = record.online();
-        self.online.is_none_or(|wanted| wanted == online)
+        self.online.is_none_or(|required| required == online)
             && self.node.is_none_or(|node| online && record.owner().node == node)
             && self.since.is_none_or(|earliest| last_change_time(record, real_time) >= earliest)
             && self.username.as_deref().is_none_or(|username| username == record.username())
@@ -134,31 +134,41 @@ impl Clients<'_> {
     /// Returns the next page of clients that match the filter, ordered by client id.
     #[must_use]
     pub fn page(&self, filter: &ClientFilter, from: Option<&PageCursor>, limits: ClientPageLimits) -> ClientPage {
+        // The scan starts at the cursor or at the prefix, whichever comes later.
         let start = match from {
-            Some(place) if place.after.as_str() >= filter.prefix.as_str() => Bound::Excluded(place.after.as_str()),
+            Some(cursor) if cursor.after.as_str() >= filter.prefix.as_str() => Bound::Excluded(cursor.after.as_str()),
             _ => Bound::Included(filter.prefix.as_str()),
         };
-        let skipped = from.filter(|place| place.and_all_it_begins).map(|place| place.after.as_str());
+        let skipped_prefix = match from {
+            Some(cursor) if cursor.and_all_it_begins => Some(cursor.after.as_str()),
+            _ => None,
+        };
+
         let mut page = ClientPage::default();
-        let (mut bytes, mut looked_at): (usize, Option<&ClientId>) = (0, None);
-        for (looks, (client_id, record)) in self.records.range(start).enumerate() {
+        let mut bytes = 0;
+        let mut last_scanned: Option<&ClientId> = None;
+        for (scanned, (client_id, record)) in self.records.range(start).enumerate() {
             if !client_id.as_str().starts_with(&filter.prefix) {
                 break;
             }
-            let wanted = skipped.is_none_or(|text| !client_id.as_str().starts_with(text))
-                && filter.accepts(record, self.real_time);
+
+            let is_skipped = skipped_prefix.is_some_and(|prefix| client_id.as_str().starts_with(prefix));
+            let is_match = !is_skipped && filter.accepts(record, self.real_time);
+
             // The page is cut off only when a matching client does not fit, which proves that another page follows.
-            let full = wanted && page.clients.len() >= limits.clients.max(1);
-            if full || looks >= limits.records_scanned.max(1) || bytes >= limits.bytes.max(1) {
-                page.next = looked_at.cloned();
+            let is_full = is_match && page.clients.len() >= limits.clients.max(1);
+            if is_full || scanned >= limits.records_scanned.max(1) || bytes >= limits.bytes.max(1) {
+                page.next = last_scanned.cloned();
                 break;
             }
-            looked_at = Some(client_id);
-            if wanted {
+
+            last_scanned = Some(client_id);
+            if is_match {
                 bytes += client_id.as_str().len() + record.username().len();
                 page.clients.push(ClientSummary::from_record(client_id, record, self.real_time));
             }
         }
+
         page
     }
 }

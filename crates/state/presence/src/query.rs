@@ -53,11 +53,16 @@ impl PartitionState {
         records: usize,
     ) -> (Vec<(ClientId, Epoch)>, Option<ClientId>) {
         let start = client.map_or(Bound::Unbounded, |client| Bound::Excluded(client.as_str()));
-        let looked_at: Vec<_> = self.clients_from(start).take(records).collect();
-        let held = looked_at.iter().filter(|(_, record)| record.owner == owner && record.online());
-        let claims = held.map(|(client_id, record)| ((*client_id).clone(), record.epoch)).collect();
-        let last = looked_at.last().filter(|_| looked_at.len() == records);
-        (claims, last.map(|(client_id, _)| (*client_id).clone()))
+        let scanned: Vec<_> = self.clients_from(start).take(records).collect();
+        let claims = scanned
+            .iter()
+            .filter(|(_, record)| record.owner == owner && record.online())
+            .map(|(client_id, record)| ((*client_id).clone(), record.epoch))
+            .collect();
+
+        let is_at_end = scanned.len() < records;
+        let resume_after = if is_at_end { None } else { scanned.last().map(|(client_id, _)| (*client_id).clone()) };
+        (claims, resume_after)
     }
 
     /// Returns the online claims of an incarnation. Scans all records, so use it only in models and tests.
@@ -171,9 +176,17 @@ impl PartitionState {
     /// or if it has a later claim.
     #[must_use]
     pub fn reissued_wills(&self, client_id: &ClientId, claim: Epoch) -> Option<Vec<ReissuedWill>> {
-        let is_latest = self.record(client_id.as_str()).is_some_and(|record| record.epoch == claim);
-        (is_latest && self.takeover_wills.kept_of(client_id).next().is_none())
-            .then(|| self.takeover_wills.reissued.get(client_id).cloned().unwrap_or_default())
+        let latest_claim = self.record(client_id.as_str())?.epoch;
+        if latest_claim != claim {
+            return None;
+        }
+
+        let has_unconfirmed_will = self.takeover_wills.kept_of(client_id).next().is_some();
+        if has_unconfirmed_will {
+            return None;
+        }
+
+        Some(self.takeover_wills.reissued.get(client_id).cloned().unwrap_or_default())
     }
 
     #[must_use]
@@ -185,15 +198,18 @@ impl PartitionState {
     /// The result lists no wills.
     #[must_use]
     pub fn observers_of(&self, client_id: &ClientId) -> Option<ClaimHistory> {
-        self.watches.is_active.then_some(())?;
+        if !self.watches.is_active {
+            return None;
+        }
+
         let mut revoked = self.ended_by_others.recent_at(client_id, self.timeline.time);
         revoked.retain(|claim| !self.is_fenced(claim.owner));
         let watchers = self.watches.watchers_of(client_id.as_str());
-        (!revoked.is_empty() || !watchers.is_empty()).then(|| ClaimHistory {
-            revoked,
-            watchers,
-            ..ClaimHistory::default()
-        })
+        if revoked.is_empty() && watchers.is_empty() {
+            return None;
+        }
+
+        Some(ClaimHistory { revoked, watchers, ..ClaimHistory::default() })
     }
 
     /// Returns the location of each client, in the order of `client_ids`.

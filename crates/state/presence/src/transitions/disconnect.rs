@@ -47,15 +47,17 @@ impl DisconnectContext<'_> {
     ) {
         let time = self.timeline.time;
         let (Presence::Online { will, .. } | Presence::Returned { will, .. }) = &mut record.presence else { return };
-        let will = will.take().filter(|_| reason.triggers_will());
+        let will = if reason.triggers_will() { will.take() } else { None };
         record.presence = Presence::Offline { at: time, reason, will_due: None };
         *self.online = self.online.saturating_sub(1);
         if record.can_expire() {
             self.expiry_scan.record_offline(time);
         }
-        let held = (record.epoch, record.owner);
-        self.revoked_claims.record(time, client_id, held, reason);
-        self.timeline.record(client_id, held, Transition::Disconnected(reason), Some(&record.facts));
+
+        let ended_claim = (record.epoch, record.owner);
+        self.revoked_claims.record(time, client_id, ended_claim, reason);
+        self.timeline.record(client_id, ended_claim, Transition::Disconnected(reason), Some(&record.facts));
+
         if let Some(will) = will {
             self.handle_will(client_id, record, will, successor);
         }
@@ -72,8 +74,8 @@ impl DisconnectContext<'_> {
             Successor::None if wait_ms == 0 => self.fire_will(client_id, record, will),
             Successor::None | Successor::NoneAfterNodeLoss => {
                 let due = self.timeline.time.plus_ms(wait_ms);
-                let waiting = ScheduledWill { client_id: client_id.clone(), owner: record.owner, will };
-                self.wills.schedule(due, record.epoch, waiting);
+                let scheduled = ScheduledWill { client_id: client_id.clone(), owner: record.owner, will };
+                self.wills.schedule(due, record.epoch, scheduled);
                 if let Presence::Offline { will_due, .. } = &mut record.presence {
                     *will_due = Some(due);
                 }
@@ -86,9 +88,9 @@ impl DisconnectContext<'_> {
     pub(crate) fn handle_will_on_reconnect(&mut self, client_id: &ClientId, record: &mut Record, clean_start: bool) {
         let Presence::Offline { will_due, .. } = &mut record.presence else { return };
         let Some(due) = will_due.take() else { return };
-        let Some(waiting) = self.wills.take(due, record.epoch) else { return };
+        let Some(scheduled) = self.wills.take(due, record.epoch) else { return };
         if clean_start || due <= self.timeline.time {
-            self.fire_will(client_id, record, waiting.will);
+            self.fire_will(client_id, record, scheduled.will);
         }
     }
 
@@ -99,14 +101,16 @@ impl DisconnectContext<'_> {
         if record.can_expire() {
             self.expiry_scan.record_offline(offline.at);
         }
+
+        // The effective delay is capped by the session expiry, so an unlimited delay gives the end of the session.
         let session_ends = offline.at.plus_ms(record.effective_will_delay_ms(u32::MAX));
         let Presence::Offline { will_due: Some(due), .. } = &mut record.presence else { return };
         if *due > session_ends
             && let Some(ScheduledWill { owner, will, .. }) = self.wills.take(*due, record.epoch)
         {
             *due = session_ends;
-            let waiting = ScheduledWill { client_id: client_id.clone(), owner, will };
-            self.wills.schedule(session_ends, record.epoch, waiting);
+            let scheduled = ScheduledWill { client_id: client_id.clone(), owner, will };
+            self.wills.schedule(session_ends, record.epoch, scheduled);
         }
     }
 

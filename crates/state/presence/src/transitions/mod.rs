@@ -12,7 +12,9 @@ use crate::{
     records::Records,
     transitions::disconnect::{DisconnectContext, Successor},
 };
-use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Incarnation, LogIndex, NodeId, OperationNumber, Owner};
+use rollcall_types::{
+    ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner,
+};
 
 impl PartitionState {
     /// Applies the log entry at `index` and returns one outcome per operation, grouped by batch. Never fails.
@@ -81,8 +83,12 @@ impl PartitionState {
         match operation {
             Operation::ReportWill(report) => changed_if(self.takeover_wills.apply(owner, report)),
             Operation::ChangeWillOwner { client_id, epoch, will_owner } => {
-                let record = self.records.get_mut(client_id.as_str()).filter(|record| record.epoch == epoch);
-                changed_if(record.and_then(|record| self.wills.change_owner(record, &will_owner)).is_some())
+                match self.records.get_mut(client_id.as_str()) {
+                    Some(record) if record.epoch == epoch => {
+                        changed_if(self.wills.change_owner(record, &will_owner).is_some())
+                    }
+                    _ => Outcome::NotCurrent,
+                }
             }
             Operation::ChangeWatches(change) => {
                 self.watches.apply(owner, change);
@@ -92,32 +98,45 @@ impl PartitionState {
                 // Only the owner may release a claim, because no other node can know that the connection ended.
                 self.end_claim_if(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
             }
-            Operation::Kick { client_id, epoch } => self
-                .end_claim_if(&client_id, DisconnectReason::Kicked, |record| epoch.is_none_or(|e| e == record.epoch)),
+            Operation::Kick { client_id, epoch } => {
+                // A kick without an epoch ends whichever claim is current.
+                let is_target = |record: &Record| epoch.is_none_or(|epoch| epoch == record.epoch);
+                self.end_claim_if(&client_id, DisconnectReason::Kicked, is_target)
+            }
             Operation::ChangeKeepAlive { client_id, epoch, keep_alive_s } => {
-                match self.records.get_mut(client_id.as_str()).filter(|record| record.is_held_by(owner, epoch)) {
-                    Some(record) => {
+                match self.records.get_mut(client_id.as_str()) {
+                    Some(record) if record.is_held_by(owner, epoch) => {
                         record.change_keep_alive(keep_alive_s);
                         Outcome::Changed
                     }
-                    None => Outcome::NotCurrent,
+                    _ => Outcome::NotCurrent,
                 }
             }
             Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
-                let now = self.timeline.time;
-                let (records, mut endings) = self.split_for_disconnect();
-                let lives = |record: &&mut Record| record.online() || record.has_offline_session(now);
-                match records.get_mut(client_id.as_str()).filter(|record| record.epoch == epoch).filter(lives) {
-                    Some(record) => {
-                        record.change_session_expiry(session_expiry_s);
-                        endings.apply_expiry_change(&client_id, record);
-                        Outcome::Changed
-                    }
-                    None => Outcome::NotCurrent,
-                }
+                self.change_session_expiry(&client_id, epoch, session_expiry_s)
             }
-            claim => Claim::decode(claim).map_or(Outcome::NotCurrent, |claim| self.apply_claim(owner, number, claim)),
+            // All remaining operations are variants of a claim.
+            claim => match Claim::decode(claim) {
+                Some(claim) => self.apply_claim(owner, number, claim),
+                None => Outcome::NotCurrent,
+            },
         }
+    }
+
+    /// Changes the session expiry of the claim with this epoch, unless its session has already ended.
+    fn change_session_expiry(&mut self, client_id: &ClientId, epoch: Epoch, session_expiry_s: u32) -> Outcome {
+        let now = self.timeline.time;
+        let (records, mut endings) = self.split_for_disconnect();
+        let Some(record) = records.get_mut(client_id.as_str()) else { return Outcome::NotCurrent };
+
+        let has_session = record.online() || record.has_offline_session(now);
+        if record.epoch != epoch || !has_session {
+            return Outcome::NotCurrent;
+        }
+
+        record.change_session_expiry(session_expiry_s);
+        endings.apply_expiry_change(client_id, record);
+        Outcome::Changed
     }
 
     /// Returns the outcome for an operation whose sequence number was already applied.
@@ -134,24 +153,27 @@ impl PartitionState {
                 changed_if(self.records.get(client_id.as_str()).is_some_and(|record| record.is_held_by(owner, epoch)))
             }
             Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
-                let stands = |record: &Record| record.epoch == epoch && record.session_expiry_s() == session_expiry_s;
-                changed_if(self.record(client_id.as_str()).is_some_and(stands))
+                let is_in_effect =
+                    |record: &Record| record.epoch == epoch && record.session_expiry_s() == session_expiry_s;
+                changed_if(self.record(client_id.as_str()).is_some_and(is_in_effect))
             }
-            claim => Claim::decode(claim)
-                .map_or(Outcome::NotCurrent, |claim| self.outcome_of_retried_claim(owner, number, &claim)),
+            claim => match Claim::decode(claim) {
+                Some(claim) => self.outcome_of_retried_claim(owner, number, &claim),
+                None => Outcome::NotCurrent,
+            },
         }
     }
 
-    /// Ends the client's claim if it is online and the predicate `concerns` accepts its record.
+    /// Ends the client's claim if it is online and the predicate `is_target` accepts its record.
     fn end_claim_if(
         &mut self,
         client_id: &ClientId,
         reason: DisconnectReason,
-        concerns: impl FnOnce(&Record) -> bool,
+        is_target: impl FnOnce(&Record) -> bool,
     ) -> Outcome {
         let (records, mut endings) = self.split_for_disconnect();
         match records.get_mut(client_id.as_str()) {
-            Some(record) if record.online() && concerns(record) => {
+            Some(record) if record.online() && is_target(record) => {
                 endings.end_claim(client_id, record, reason, Successor::None);
                 Outcome::Ended { owner: record.owner, epoch: record.epoch }
             }
@@ -181,10 +203,13 @@ impl PartitionState {
     /// Moves up to `limit` due wills to the feed, earliest first.
     fn fire_wills(&mut self, limit: u32) {
         for _ in 0..limit {
-            // A reissued will precedes the will of the connection that was lost with its publisher.
-            if !self.takeover_wills.reissue_next(&mut self.timeline, |id| self.records.get(id).is_some())
-                && !self.wills.fire_next(&mut self.timeline, &mut self.records)
-            {
+            // A node may fail before it has published the will of a connection that it took over. That will is reissued
+            // first, because it is older than the will of the connection that was lost with the node.
+            if self.takeover_wills.reissue_next(&mut self.timeline, |id| self.records.get(id).is_some()) {
+                continue;
+            }
+
+            if !self.wills.fire_next(&mut self.timeline, &mut self.records) {
                 break;
             }
         }
