@@ -25,6 +25,40 @@ struct Task<S> {
     abort_at: Option<Instant>,
 }
 
+#[derive(PartialEq)]
+enum StopProgress {
+    /// The task is finishing its batch, and has time left.
+    Finishing,
+    /// The task has exited, has run out of time, or needs no graceful stop.
+    Replaceable,
+}
+
+impl<S> Task<S> {
+    fn not_started(settings: S) -> Self {
+        Task { settings, running: JoinSet::new(), stop: None, abort_at: None }
+    }
+
+    /// Signals the task if it stops gracefully, and reports whether it may be replaced yet.
+    fn request_stop(&mut self) -> StopProgress {
+        // Dropping the guard cancels the task's token.
+        if let Some(stop) = self.stop.take() {
+            drop(stop);
+            self.abort_at = Some(Instant::now() + STOP_TIMEOUT);
+        }
+
+        let Some(abort_at) = self.abort_at else { return StopProgress::Replaceable };
+        if self.running.is_empty() {
+            return StopProgress::Replaceable;
+        }
+        if Instant::now() < abort_at {
+            return StopProgress::Finishing;
+        }
+
+        tracing::warn!("an edited sink did not stop in time; records in flight may be repeated");
+        StopProgress::Replaceable
+    }
+}
+
 struct Tasks<K, S> {
     by_name: BTreeMap<K, Task<S>>,
     stops_gracefully: fn(&S) -> bool,
@@ -35,36 +69,37 @@ impl<K: Ord + Clone, S: PartialEq + Clone> Tasks<K, S> {
         Tasks { by_name: BTreeMap::new(), stops_gracefully }
     }
 
-    /// `start` also learns whether the task replaces one with other settings. A later call replaces a task that is
-    /// still stopping, so that it delays no other.
-    async fn reconcile<F>(&mut self, wanted: BTreeMap<K, S>, start: impl Fn(K, S, bool, CancellationToken) -> F)
+    /// Makes the running tasks match `desired`: aborts those that are not listed, replaces those whose settings have
+    /// changed, and starts those that are new or have exited.
+    ///
+    /// `start` receives the name, the settings, whether the task replaces one with other settings, and a stop token.
+    async fn reconcile<F>(&mut self, desired: BTreeMap<K, S>, start: impl Fn(K, S, bool, CancellationToken) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.by_name.retain(|name, _| wanted.contains_key(name));
-        for (name, settings) in wanted {
-            let idle = || Task { settings: settings.clone(), running: JoinSet::new(), stop: None, abort_at: None };
-            let task = self.by_name.entry(name.clone()).or_insert_with(idle);
+        self.by_name.retain(|name, _| desired.contains_key(name));
+
+        for (name, settings) in desired {
+            let task = self.by_name.entry(name.clone()).or_insert_with(|| Task::not_started(settings.clone()));
             if let Some(Err(error)) = task.running.try_join_next() {
                 tracing::error!(%error, "a task of a sink or source failed; restarting it");
             }
+
+            // A task that was already signalled is replaced even if its settings have changed back.
             let is_changed = task.settings != settings || task.abort_at.is_some();
             if is_changed {
-                if task.stop.take().is_some() {
-                    task.abort_at = Some(Instant::now() + STOP_TIMEOUT);
-                }
-                if let Some(abort_at) = task.abort_at.filter(|_| !task.running.is_empty()) {
-                    if Instant::now() < abort_at {
-                        continue;
-                    }
-                    tracing::warn!("an edited sink did not stop in time; records in flight may be repeated");
+                // Waiting here for the task to finish would delay the other tasks, so a later call replaces it.
+                if task.request_stop() == StopProgress::Finishing {
+                    continue;
                 }
                 task.running.shutdown().await;
-                *task = idle();
+                *task = Task::not_started(settings.clone());
             }
+
             if task.running.is_empty() {
                 let stop = CancellationToken::new();
-                task.stop = (self.stops_gracefully)(&settings).then(|| stop.clone().drop_guard());
+                let stops_gracefully = (self.stops_gracefully)(&settings);
+                task.stop = if stops_gracefully { Some(stop.clone().drop_guard()) } else { None };
                 task.running.spawn(start(name, settings, is_changed, stop));
             }
         }
@@ -103,24 +138,29 @@ pub(crate) async fn run(leader: GroupLeader) {
         sleep(CHECK_INTERVAL).await;
     }
     let partitions = node.replication.groups().topology().partitions;
-    let own_feeds = || (0..partitions).map(PartitionId).filter(|one| InboxGroup::for_partition(*one) == leader.group);
+    let own_feeds =
+        || (0..partitions).map(PartitionId).filter(|partition| InboxGroup::for_partition(*partition) == leader.group);
     let mut sinks = Tasks::new(|sink: &Arc<CompiledSink>| sink.enabled && sink.is_republish());
     let (mut sources, mut feeds) = (Tasks::new(|_| false), Tasks::new(|_| false));
     let reconcile = async {
         loop {
-            let wanted = BTreeMap::clone(&node.sinks.load());
+            let desired = BTreeMap::clone(&node.sinks.load());
             sinks
-                .reconcile(wanted, |name, sink, is_changed, stop| {
+                .reconcile(desired, |name, sink, is_changed, stop| {
                     run_sink(leader.clone(), name, sink, is_changed, stop)
                 })
                 .await;
-            let mut wanted = BTreeMap::clone(&node.sources.load());
-            wanted.retain(|name: &Arc<str>, _| source::group_of(node, name) == leader.group);
+            let mut desired = BTreeMap::clone(&node.sources.load());
+            desired.retain(|name: &Arc<str>, _| source::group_of(node, name) == leader.group);
             sources
-                .reconcile(wanted, |name, source, is_changed, _| run_source(leader.clone(), name, source, is_changed))
+                .reconcile(desired, |name, source, is_changed, _| run_source(leader.clone(), name, source, is_changed))
                 .await;
-            let wanted = own_feeds().filter(|_| node.exports_feeds()).map(|partition| (partition, ())).collect();
-            feeds.reconcile(wanted, |partition, (), _, _| feeds::run(leader.clone(), partition)).await;
+
+            let mut desired = BTreeMap::new();
+            if node.exports_feeds() {
+                desired.extend(own_feeds().map(|partition| (partition, ())));
+            }
+            feeds.reconcile(desired, |partition, (), _, _| feeds::run(leader.clone(), partition)).await;
             sleep(CHECK_INTERVAL).await;
         }
     };
