@@ -25,7 +25,11 @@ impl LeaderCallError {
         if handle.is_leader() {
             return Ok(());
         }
-        Err(handle.leader().filter(|leader| *leader != handle.me).map_or(Self::Unavailable, Self::Redirect))
+
+        match handle.leader() {
+            Some(leader) if leader != handle.me => Err(Self::Redirect(leader)),
+            _ => Err(Self::Unavailable),
+        }
     }
 }
 
@@ -102,11 +106,11 @@ impl InboxProposer {
         LeaderCallError::require_leader(&self.handle)?;
         let (reply, outcome) = oneshot::channel();
         self.steps.try_send(PendingProposal { proposal, reply }).map_err(|_| LeaderCallError::Unavailable)?;
-        tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, outcome)
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .ok_or(LeaderCallError::Unavailable)
+
+        match tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, outcome).await {
+            Ok(Ok(outcome)) => Ok(outcome),
+            Ok(Err(_)) | Err(_) => Err(LeaderCallError::Unavailable),
+        }
     }
 
     /// Makes one attempt to commit a maintenance command from the leader itself. Returns true if the command was

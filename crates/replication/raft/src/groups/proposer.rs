@@ -55,17 +55,20 @@ impl Proposer {
 
     /// Proposes a batch of retained messages and waits for the result.
     pub(crate) async fn propose_retained(&self, batch: RetainedBatch) -> RetainedProposeResult {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.batches.try_send(PendingProposal::Retained(batch, reply)).map_err(|_| ProposeResult::Unavailable)?;
-        answer.await.unwrap_or(Err(ProposeResult::Unavailable))
+        result.await.unwrap_or(Err(ProposeResult::Unavailable))
     }
 
-    async fn submit(&self, waiting: impl FnOnce(oneshot::Sender<ProposeResult>) -> PendingProposal) -> ProposeResult {
-        let (reply, answer) = oneshot::channel();
-        if self.batches.try_send(waiting(reply)).is_err() {
+    async fn submit(
+        &self,
+        proposal_with: impl FnOnce(oneshot::Sender<ProposeResult>) -> PendingProposal,
+    ) -> ProposeResult {
+        let (reply, result) = oneshot::channel();
+        if self.batches.try_send(proposal_with(reply)).is_err() {
             return ProposeResult::Unavailable;
         }
-        answer.await.unwrap_or(ProposeResult::Unavailable)
+        result.await.unwrap_or(ProposeResult::Unavailable)
     }
 }
 

@@ -59,12 +59,12 @@ impl TermCheck {
         confirmed: BTreeSet<NodeId>,
         deadline: Instant,
     ) -> bool {
-        let (reply, answer) = oneshot::channel();
+        let (reply, outcome) = oneshot::channel();
         let waiting = PendingConfirmation { group, term, voters, confirmed, deadline, reply };
         if self.waiting.try_send(waiting).is_err() {
             return false;
         }
-        matches!(tokio::time::timeout_at(deadline, answer).await, Ok(Ok(true)))
+        matches!(tokio::time::timeout_at(deadline, outcome).await, Ok(Ok(true)))
     }
 }
 
@@ -77,36 +77,50 @@ async fn run(groups: Arc<Groups>, mut queue: mpsc::Receiver<PendingConfirmation>
 
 /// Queries the voters for one batch of leadership checks. Returns when every check is decided, or every voter has
 /// responded or failed.
-async fn run_round(groups: &Groups, mut waiting: Vec<PendingConfirmation>) {
+async fn run_round(groups: &Groups, mut checks: Vec<PendingConfirmation>) {
     let now = Instant::now();
-    waiting.retain(|w| w.deadline > now && !w.reply.is_closed());
-    let mut asks: BTreeMap<NodeId, BTreeMap<GroupId, u64>> = BTreeMap::new();
-    for w in &waiting {
-        for voter in w.voters.iter().flatten() {
-            if !w.confirmed.contains(voter) {
-                asks.entry(*voter).or_default().insert(w.group, w.term);
-            }
-        }
-    }
-    // One voter is usually enough. The next is queried only if the previous one fails or is slow.
-    let mut peers: Vec<_> = asks.iter().collect();
-    peers.sort_by_key(|(peer, _)| !groups.mesh().is_reachable(**peer));
-    let mut peers = peers.into_iter();
+    checks.retain(|check| check.deadline > now && !check.reply.is_closed());
+
+    // One voter is usually enough, so the reachable voters come first, and only the first is queried at once.
+    let terms_by_voter = terms_to_confirm(&checks);
+    let mut voters: Vec<_> = terms_by_voter.iter().collect();
+    voters.sort_by_key(|(voter, _)| !groups.mesh().is_reachable(**voter));
+    let mut voters = voters.into_iter();
     let mut calls = FuturesUnordered::new();
-    calls.extend(peers.next().map(|(peer, terms)| request_saved_terms(groups, *peer, terms)));
-    while !waiting.is_empty() {
-        if let Ok(Some((peer, Some(reply)))) = tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
-            waiting = apply_reply(waiting, peer, &reply);
+    if let Some((voter, terms)) = voters.next() {
+        calls.push(request_saved_terms(groups, *voter, terms));
+    }
+
+    while !checks.is_empty() {
+        if let Ok(Some((voter, Some(reply)))) = tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
+            checks = apply_reply(checks, voter, &reply);
         }
-        match peers.next() {
-            Some((peer, terms)) if !waiting.is_empty() => calls.push(request_saved_terms(groups, *peer, terms)),
+
+        // If checks remain, a voter failed, is slow or did not complete the quorum. Query the next one as well.
+        match voters.next() {
+            Some((voter, terms)) if !checks.is_empty() => calls.push(request_saved_terms(groups, *voter, terms)),
             None if calls.is_empty() => break,
             _ => {}
         }
     }
-    for w in waiting {
-        let _ = w.reply.send(false);
+
+    // No quorum has confirmed the remaining checks.
+    for check in checks {
+        let _ = check.reply.send(false);
     }
+}
+
+/// Returns, for each voter, the groups and terms that it has not confirmed yet.
+fn terms_to_confirm(checks: &[PendingConfirmation]) -> BTreeMap<NodeId, BTreeMap<GroupId, u64>> {
+    let mut terms_by_voter: BTreeMap<NodeId, BTreeMap<GroupId, u64>> = BTreeMap::new();
+    for check in checks {
+        for voter in check.voters.iter().flatten() {
+            if !check.confirmed.contains(voter) {
+                terms_by_voter.entry(*voter).or_default().insert(check.group, check.term);
+            }
+        }
+    }
+    terms_by_voter
 }
 
 pub(crate) async fn request_saved_terms(
@@ -114,35 +128,35 @@ pub(crate) async fn request_saved_terms(
     peer: NodeId,
     terms: &BTreeMap<GroupId, u64>,
 ) -> (NodeId, Option<ConfirmTermReply>) {
-    let asks = terms.iter().map(|(g, t)| TermOf { group: g.0, term: *t }).collect();
+    let asks = terms.iter().map(|(group, term)| TermOf { group: group.0, term: *term }).collect();
     let request = Bytes::from(ConfirmTermRequest { asks }.encode_to_vec());
     let reply = groups.mesh().call(peer, Kind::ConfirmTerm as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await;
     (peer, reply.ok().and_then(|bytes| ConfirmTermReply::decode(bytes).ok()))
 }
 
 /// Applies a voter's reply to the pending leadership checks, and returns those that are still undecided.
-fn apply_reply(waiting: Vec<PendingConfirmation>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<PendingConfirmation> {
-    let saved: BTreeMap<u32, u64> = reply.saved.iter().map(|s| (s.group, s.term)).collect();
-    let mut still = Vec::with_capacity(waiting.len());
-    for mut w in waiting {
-        match saved.get(&w.group.0) {
-            Some(&term) if term <= w.term => {
-                w.confirmed.insert(peer);
-                if is_quorum(&w.voters, &w.confirmed) {
-                    let _ = w.reply.send(true);
+fn apply_reply(checks: Vec<PendingConfirmation>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<PendingConfirmation> {
+    let saved: BTreeMap<u32, u64> = reply.saved.iter().map(|saved| (saved.group, saved.term)).collect();
+    let mut undecided = Vec::with_capacity(checks.len());
+    for mut check in checks {
+        match saved.get(&check.group.0) {
+            Some(&term) if term <= check.term => {
+                check.confirmed.insert(peer);
+                if is_quorum(&check.voters, &check.confirmed) {
+                    let _ = check.reply.send(true);
                     continue;
                 }
             }
             // The voter has a higher term, so this leader may be deposed and must not issue a read point.
             Some(_) => {
-                let _ = w.reply.send(false);
+                let _ = check.reply.send(false);
                 continue;
             }
             None => {}
         }
-        still.push(w);
+        undecided.push(check);
     }
-    still
+    undecided
 }
 
 /// Returns this node's Raft term for each requested group that has a local replica. The requesting peer uses the terms
@@ -151,12 +165,15 @@ pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> Conf
     let saved = request
         .asks
         .iter()
-        .filter_map(|ask| {
-            let handle = groups.handle(GroupId(ask.group))?;
+        .filter_map(|requested| {
+            let handle = groups.handle(GroupId(requested.group))?;
             let term = handle.log.saved_term();
             // A node that cannot write to disk may be stuck in an election that no other node knows about. Omit its
             // higher term, which would keep the leader from serving reads.
-            (handle.is_active() || term <= ask.term).then_some(TermOf { group: ask.group, term })
+            if !handle.is_active() && term > requested.term {
+                return None;
+            }
+            Some(TermOf { group: requested.group, term })
         })
         .collect();
     ConfirmTermReply { saved, writes: groups.format_version_max().into() }

@@ -50,23 +50,25 @@ impl InboxClient {
 
     /// Starts the send queues for a new incarnation.
     pub fn start_serving(&self, owner: Owner) {
-        let (stop, tasks, rounds) = (CancellationToken::new(), TaskTracker::new(), Arc::new(SendRounds::new()));
-        let open = |group| {
-            let lane = Arc::new(SendQueue::new(Arc::clone(&rounds)));
-            tasks.spawn(Arc::clone(&lane).run(Arc::clone(&self.groups), group, owner, stop.clone()));
-            lane
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
+        let rounds = Arc::new(SendRounds::new());
+
+        let open_queue = |group| {
+            let queue = Arc::new(SendQueue::new(Arc::clone(&rounds)));
+            tasks.spawn(Arc::clone(&queue).run(Arc::clone(&self.groups), group, owner, stop.clone()));
+            queue
         };
-        let send_queues = self.groups().into_iter().map(open).collect();
+        let send_queues = self.groups().into_iter().map(open_queue).collect();
         tasks.close();
+
         self.serving.store(Some(Arc::new(ServingTerm { incarnation: owner.incarnation, send_queues, stop, tasks })));
     }
 
     /// Waits until all queued operations have completed. Returns false on timeout.
-    pub async fn wait_until_idle(&self, within: Duration) -> bool {
-        let lanes = self.serving.load().as_ref().map(|serving| serving.send_queues.clone()).unwrap_or_default();
-        tokio::time::timeout(within, join_all(lanes.into_iter().map(|lane| lane.wait_until(SendQueue::is_empty))))
-            .await
-            .is_ok()
+    pub async fn wait_until_idle(&self, timeout: Duration) -> bool {
+        let drained = self.send_queues().into_iter().map(|queue| queue.wait_until(SendQueue::is_empty));
+        tokio::time::timeout(timeout, join_all(drained)).await.is_ok()
     }
 
     /// Stops the incarnation's send queues. Queued operations fail, and operations in flight have an unknown outcome.
@@ -85,6 +87,14 @@ impl InboxClient {
             return steps::handle_peer_request(&self.groups, group, &call.payload).await;
         }
         self.reader(group).map_err(|_| unknown())?.handle_peer_request(call.from, &call.payload).await
+    }
+
+    /// Returns the send queues of the serving incarnation, or none if no incarnation serves.
+    fn send_queues(&self) -> Vec<Arc<SendQueue>> {
+        match self.serving.load().as_ref() {
+            Some(serving) => serving.send_queues.clone(),
+            None => Vec::new(),
+        }
     }
 
     fn reader(&self, group: InboxGroup) -> Result<&InboxGroupReader, InboxError> {
@@ -107,14 +117,19 @@ impl InboxLog for InboxClient {
     }
 
     fn propose(&self, group: InboxGroup, incarnation: Incarnation, operation: Operation) -> PendingOutcome {
-        let is_early = Mutant::PublishAcknowledgedBeforeCommit.is_on() && matches!(operation, Operation::Publish(_));
+        let mutant_acknowledges_early =
+            Mutant::PublishAcknowledgedBeforeCommit.is_on() && matches!(operation, Operation::Publish(_));
+
+        // If the incarnation has ended, `reply` is dropped and the caller gets `NotServing`.
         let (reply, outcome) = oneshot::channel();
-        if let Some(serving) = self.serving.load().as_ref().filter(|serving| serving.incarnation == incarnation)
-            && let Some(lane) = serving.send_queues.get(usize::from(group.0))
+        if let Some(serving) = self.serving.load().as_ref()
+            && serving.incarnation == incarnation
+            && let Some(queue) = serving.send_queues.get(usize::from(group.0))
         {
-            lane.push(operation, reply);
+            queue.push(operation, reply);
         }
-        if is_early {
+
+        if mutant_acknowledges_early {
             return Box::pin(async { Ok(Outcome::Queued(EnqueueResult { inboxes: 1, ..EnqueueResult::default() })) });
         }
         Box::pin(async { outcome.await.unwrap_or(Err(InboxError::NotServing)) })
@@ -122,14 +137,22 @@ impl InboxLog for InboxClient {
 
     fn wait_for_capacity(&self, group: InboxGroup) -> Option<CapacityWait> {
         let serving = self.serving.load();
-        let lane = serving.as_ref()?.send_queues.get(usize::from(group.0)).filter(|lane| !lane.has_capacity())?;
-        Some(Box::pin(Arc::clone(lane).wait_until(SendQueue::has_capacity)))
+        let queue = serving.as_ref()?.send_queues.get(usize::from(group.0))?;
+        if queue.has_capacity() {
+            return None;
+        }
+
+        Some(Box::pin(Arc::clone(queue).wait_until(SendQueue::has_capacity)))
     }
 
     fn queued_spool_bytes(&self, group: InboxGroup) -> Vec<(SpoolId, u64)> {
-        let serving = self.serving.load();
-        let queue = Option::as_ref(&serving).and_then(|serving| serving.send_queues.get(usize::from(group.0)));
-        queue.map_or_else(Vec::new, |queue| queue.spool_bytes())
+        if let Some(serving) = self.serving.load().as_ref()
+            && let Some(queue) = serving.send_queues.get(usize::from(group.0))
+        {
+            return queue.spool_bytes();
+        }
+
+        Vec::new()
     }
 
     async fn propose_maintenance(&self, group: InboxGroup, step: InboxMaintenance) -> Result<Outcome, InboxError> {
@@ -140,9 +163,9 @@ impl InboxLog for InboxClient {
         &self,
         group: InboxGroup,
         at_least: LogIndex,
-        asks: Vec<InboxReadRequest>,
+        requests: Vec<InboxReadRequest>,
     ) -> Result<Vec<FetchedPage>, InboxError> {
-        self.reader(group)?.read(at_least, asks).await.ok_or(InboxError::Unavailable)
+        self.reader(group)?.read(at_least, requests).await.ok_or(InboxError::Unavailable)
     }
 
     async fn wait_for_changes(&self, group: InboxGroup, after: LogIndex) -> Result<ChangedAttachments, InboxError> {
@@ -154,14 +177,16 @@ impl InboxLog for InboxClient {
     }
 
     async fn uningested_wills(&self, group: InboxGroup) -> Result<Vec<UningestedWill>, InboxError> {
-        let in_feed = |partition| async move {
-            Ok(match self.query(group, Query::FeedOffset(partition)).await?.1 {
-                InboxQueryResponse::FeedOffset(Some(offset)) => read_wills(&self.groups, partition, offset).await,
-                _ => Vec::new(),
-            })
+        // The group records how far it has ingested each partition's feed. The wills after that offset are missing.
+        let wills_of_partition = |partition| async move {
+            let (_, response) = self.query(group, Query::FeedOffset(partition)).await?;
+            let InboxQueryResponse::FeedOffset(Some(offset)) = response else { return Ok(Vec::new()) };
+            Ok::<_, InboxError>(read_wills(&self.groups, partition, offset).await)
         };
-        let reads: Vec<_> = (0..self.groups.topology().partitions).map(PartitionId).map(in_feed).collect();
-        try_join_all(reads).await.map(|wills| wills.into_iter().flatten().collect())
+
+        let reads: Vec<_> = (0..self.groups.topology().partitions).map(PartitionId).map(wills_of_partition).collect();
+        let wills = try_join_all(reads).await?;
+        Ok(wills.into_iter().flatten().collect())
     }
 
     fn query_local(&self, group: InboxGroup, query: &Query) -> Option<InboxQueryResponse> {
@@ -169,13 +194,17 @@ impl InboxLog for InboxClient {
     }
 
     async fn flush(&self) {
-        let lanes = self.serving.load().as_ref().map(|serving| serving.send_queues.clone()).unwrap_or_default();
-        let behind_the_rest = |lane: &Arc<SendQueue>| {
-            let (reply, outcome) = oneshot::channel();
-            lane.push(Operation::Progress(Vec::new()), reply);
-            outcome
-        };
-        let outcomes: Vec<_> = lanes.iter().filter(|lane| !lane.is_empty()).map(behind_the_rest).collect();
+        // A queue completes its operations in order. When an empty operation at its end completes, so have all others.
+        let queues = self.send_queues();
+        let mut outcomes = Vec::new();
+        for queue in &queues {
+            if !queue.is_empty() {
+                let (reply, outcome) = oneshot::channel();
+                queue.push(Operation::Progress(Vec::new()), reply);
+                outcomes.push(outcome);
+            }
+        }
+
         join_all(outcomes).await;
     }
 
@@ -183,13 +212,13 @@ impl InboxLog for InboxClient {
         Arc::clone(&self.groups.losses)
     }
 
-    fn inspect_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
+    fn inspect_if_leader(&self, group: InboxGroup, inspect: &mut dyn FnMut(&InboxState, ClusterTime)) {
         let Some(hosted) = self.groups.inbox_replica(group) else { return };
         // Until a leader has applied an entry of its own term, its state may lack entries that earlier leaders
         // committed.
         if hosted.handle().is_active() && hosted.handle().leading_term() == Some(hosted.replica().position().term) {
             let now = hosted.replica().now();
-            look(&hosted.replica().read().state.state, now);
+            inspect(&hosted.replica().read().state.state, now);
         }
     }
 }

@@ -39,12 +39,14 @@ pub(crate) async fn run(
             if steps.is_empty() {
                 break;
             }
-            in_flight.push(commit(hosted, term, carries_limits.then_some(limits), steps));
+
+            let limits_to_set = if carries_limits { Some(limits) } else { None };
+            in_flight.push(commit(hosted, term, limits_to_set, steps));
         }
         tokio::select! {
             biased;
-            Some(committed) = in_flight.next() => if let Some(took) = committed {
-                commit_seconds.record(took);
+            Some(committed) = in_flight.next() => if let Some(latency) = committed {
+                commit_seconds.record(latency);
                 carries_limits = false;
             },
             _ = queue.recv_many(&mut waiting, PENDING_STEPS_MAX) => waiting.truncate(PENDING_STEPS_MAX),
@@ -65,16 +67,24 @@ fn congested_groups(hosted: &HostedInboxes, waiting: &[PendingProposal]) -> BTre
 /// Removes and returns the proposals for the next log entry. They may be reordered, because no sender has two
 /// order-dependent proposals in flight.
 fn next_steps(waiting: &mut Vec<PendingProposal>, congested: &BTreeSet<InboxGroup>) -> Vec<PendingProposal> {
-    let mut bytes = 0;
-    let goes = |step: &mut PendingProposal| {
-        let with_it = bytes + step.proposal.encoded.len();
-        let goes = (bytes == 0 || with_it <= BATCH_BYTES_MAX) && step.proposal.targets.is_disjoint(congested);
-        if goes {
-            bytes = with_it;
+    let mut entry_bytes = 0;
+    let add_to_entry = |step: &mut PendingProposal| {
+        // The first proposal fits whatever its size.
+        let step_bytes = step.proposal.encoded.len();
+        if entry_bytes > 0 && entry_bytes + step_bytes > BATCH_BYTES_MAX {
+            return false;
         }
-        goes
+
+        // A proposal waits while a group to which its messages must be relayed is congested.
+        if !step.proposal.targets.is_disjoint(congested) {
+            return false;
+        }
+
+        entry_bytes += step_bytes;
+        true
     };
-    waiting.extract_if(.., goes).collect()
+
+    waiting.extract_if(.., add_to_entry).collect()
 }
 
 /// Writes one log entry and sends the outcome of each proposal in it to its sender. Returns the commit latency, or
@@ -85,14 +95,18 @@ async fn commit(
     limits: Option<InboxLimits>,
     steps: Vec<PendingProposal>,
 ) -> Option<Duration> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let entry = encode_entry(hosted.replica().now(), limits, &steps).ok()?;
     let reply = write_in_term(hosted.handle(), entry, term).await.ok()?;
     let outcomes: Vec<StepOutcome> = payload::decode_up_to(formats::INBOXES, &reply).ok()?;
-    for (step, outcome) in steps.into_iter().zip(outcomes.into_iter().skip(usize::from(limits.is_some()))) {
+
+    // The step that sets the limits comes first in the entry, and no sender waits for its outcome.
+    let own_steps = usize::from(limits.is_some());
+    for (step, outcome) in steps.into_iter().zip(outcomes.into_iter().skip(own_steps)) {
         let _ = step.reply.send(outcome);
     }
-    Some(begun.elapsed())
+
+    Some(started_at.elapsed())
 }
 
 /// Builds an encoded [`rollcall_inbox::Command`] from proposals that are already encoded.
@@ -101,12 +115,17 @@ fn encode_entry(
     limits: Option<InboxLimits>,
     steps: &[PendingProposal],
 ) -> Result<Vec<u8>, PayloadError> {
-    let limit = limits.map(|limits| Step::Maintenance(InboxMaintenance::SetLimits(limits)));
-    let count = usize::from(limit.is_some()) + steps.len();
+    let set_limits = limits.map(|limits| Step::Maintenance(InboxMaintenance::SetLimits(limits)));
+    let step_count = usize::from(set_limits.is_some()) + steps.len();
     let version = steps.iter().map(|step| step.proposal.version).max().unwrap_or(formats::INBOXES);
-    let mut entry = payload::encode_with_tail_as(version, &(now, count), limit.as_ref())?;
+
+    // A command is encoded as its time, the number of its steps, and then the steps.
+    let mut entry = payload::encode_with_tail_as(version, &(now, step_count), set_limits.as_ref())?;
     entry.reserve_exact(steps.iter().map(|step| step.proposal.encoded.len()).sum());
-    steps.iter().for_each(|step| entry.extend_from_slice(&step.proposal.encoded));
+    for step in steps {
+        entry.extend_from_slice(&step.proposal.encoded);
+    }
+
     Ok(entry)
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn run(
 ) {
     loop {
         let term = hosted.handle().leading_term();
-        let term_over = hosted.handle().until_leading_term_changes(term);
+        let term_changed = hosted.handle().until_leading_term_changes(term);
         let duties = async {
             match term {
                 Some(term) => lead(&groups, group, &hosted, term, &mut queue).await,
@@ -42,7 +42,7 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             () = WhenWoken::new(hosted.stop.cancelled()) => return,
-            over = WhenWoken::new(term_over) => if over.is_none() { return },
+            changed = WhenWoken::new(term_changed) => if changed.is_none() { return },
             () = duties => return,
         }
     }
@@ -69,13 +69,13 @@ async fn lead(
     .await;
 }
 
+/// Proposes the missing maintenance commands whenever the cluster state changes, and again after a failed attempt.
 async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
     let mut cluster = groups.cluster().replica.watch();
     loop {
-        let applied = join_all(
-            missing_maintenance_steps(groups, hosted).into_iter().map(|step| hosted.proposer.propose_maintenance(step)),
-        )
-        .await;
+        let steps = missing_maintenance_steps(groups, hosted);
+        let applied = join_all(steps.into_iter().map(|step| hosted.proposer.propose_maintenance(step))).await;
+
         if applied.contains(&false) {
             sleep(MAINTENANCE_INTERVAL).await;
         } else if cluster.changed().await.is_err() {
@@ -87,23 +87,34 @@ async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
 /// Returns the maintenance commands that the inbox group has yet to apply: fences from the cluster state, and this
 /// node's limits, queue settings and routing setting.
 fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
-    let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
+    let config = groups.config();
+    let fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let user_limits = missing_user_limits(groups, hosted);
     let pattern_routes = wants_pattern_routes(groups);
+
     let state = &hosted.replica().read().state.state;
-    let policy = Some(groups.config().queue_policy).filter(|policy| state.policy() != Some(*policy));
-    fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
-    let limits = Some(groups.config().inbox_limits).filter(|limits| *limits != state.limits());
-    let fences = fences.into_iter().map(|(node, up_to)| InboxMaintenance::Fence { node, up_to });
-    let qos_0 = Some(groups.config().queue_qos_0).filter(|is_on| *is_on != state.queues_qos_0());
-    let pattern_routes = Some(pattern_routes).filter(|is_on| *is_on != state.has_pattern_routes());
-    fences
-        .chain(limits.map(InboxMaintenance::SetLimits))
-        .chain(policy.map(InboxMaintenance::SetPolicy))
-        .chain(qos_0.map(InboxMaintenance::SetQueueQos0))
-        .chain(pattern_routes.map(InboxMaintenance::SetPatternRoutes))
-        .chain(user_limits)
-        .collect()
+    let mut steps = Vec::new();
+    for (node, up_to) in fences {
+        if state.fenced_up_to(node).is_none_or(|fenced| fenced < up_to) {
+            steps.push(InboxMaintenance::Fence { node, up_to });
+        }
+    }
+
+    if state.limits() != config.inbox_limits {
+        steps.push(InboxMaintenance::SetLimits(config.inbox_limits));
+    }
+    if state.policy() != Some(config.queue_policy) {
+        steps.push(InboxMaintenance::SetPolicy(config.queue_policy));
+    }
+    if state.queues_qos_0() != config.queue_qos_0 {
+        steps.push(InboxMaintenance::SetQueueQos0(config.queue_qos_0));
+    }
+    if state.has_pattern_routes() != pattern_routes {
+        steps.push(InboxMaintenance::SetPatternRoutes(pattern_routes));
+    }
+    steps.extend(user_limits);
+
+    steps
 }
 
 /// Reads the cluster state, because [`Groups::scale_out`] may not reflect its latest change yet.
@@ -118,8 +129,10 @@ fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxM
     let (revision, resources) = {
         let cluster = &groups.cluster().replica.read().state;
         let revision = cluster.resources().of_kind(USER_LIMITS_KIND).map_or(0, |set| set.revision());
-        let is_due = applied < Some(revision);
-        is_due.then(|| (revision, cluster.resources().clone()))?
+        if applied.is_some_and(|applied| applied >= revision) {
+            return None;
+        }
+        (revision, cluster.resources().clone())
     };
     Some(InboxMaintenance::SetUserLimits { revision, limits: (groups.config().compile_user_limits)(resources) })
 }

@@ -17,70 +17,77 @@ use rollcall_types::{GroupId, InboxGroup, NodeId};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 
-/// Retries `try_at` until a leader responds; the caller must apply a timeout. `waits` is how long the leader may
+/// Retries `try_at` until a leader responds; the caller must apply a timeout. `hold_time` is how long the leader may
 /// deliberately hold back its response (long polling).
 pub(crate) async fn call_leader<T, F: Future<Output = Result<T, LeaderCallError>>>(
     groups: &Groups,
     group: InboxGroup,
-    waits: Duration,
+    hold_time: Duration,
     try_at: impl Fn(NodeId) -> F,
 ) -> T {
-    let id = GroupId::inbox_group(group);
-    let mut named = None;
+    let group_id = GroupId::inbox_group(group);
+    let mut reported_leader = None;
+
     loop {
-        let to = named.or_else(|| groups.request_target(id));
-        let tried = match to {
+        // An attempt is abandoned if the local replica or a probe of the other replicas finds another leader.
+        let target = reported_leader.or_else(|| groups.request_target(group_id));
+        let result = match target {
             None => Err(LeaderCallError::Unavailable),
-            Some(to) => tokio::select! {
+            Some(target) => tokio::select! {
                 biased;
-                tried = try_at(to) => tried,
-                leader = wait_for_new_leader(groups, group, Some(to)) => Err(LeaderCallError::Redirect(leader)),
-                leader = find_successor(groups, group, to, waits) => Err(LeaderCallError::Redirect(leader)),
+                result = try_at(target) => result,
+                leader = wait_for_new_leader(groups, group, Some(target)) => Err(LeaderCallError::Redirect(leader)),
+                leader = find_successor(groups, group, target, hold_time) => Err(LeaderCallError::Redirect(leader)),
             },
         };
-        named = match tried {
-            Ok(answer) => {
-                groups.set_leader_hint(id, to);
-                return answer;
+
+        reported_leader = match result {
+            Ok(response) => {
+                groups.set_leader_hint(group_id, target);
+                return response;
             }
             Err(LeaderCallError::Redirect(leader)) => {
                 // Pause after a repeated redirect, because two nodes may briefly name each other as the leader.
-                if named.is_some() {
+                if reported_leader.is_some() {
                     sleep(RETRY_DELAY).await;
                 }
                 Some(leader)
             }
             Err(LeaderCallError::Unavailable) => tokio::select! {
                 biased;
-                leader = wait_for_new_leader(groups, group, to) => Some(leader),
-                leader = probe_for_leader(groups, group, to, RETRY_DELAY) => leader,
+                leader = wait_for_new_leader(groups, group, target) => Some(leader),
+                leader = probe_for_leader(groups, group, target, RETRY_DELAY) => leader,
             },
         };
-        groups.set_leader_hint(id, named);
+        groups.set_leader_hint(group_id, reported_leader);
     }
 }
 
-/// Waits until the local replica learns of a new leader other than `asked`. The leader that it knows now is ignored,
-/// because it may be stale.
-async fn wait_for_new_leader(groups: &Groups, group: InboxGroup, asked: Option<NodeId>) -> NodeId {
+/// Waits until the local replica learns of a new leader other than `target`. The leader that it knows now is ignored,
+/// because it may be stale. Without a local replica, this never returns.
+async fn wait_for_new_leader(groups: &Groups, group: InboxGroup, target: Option<NodeId>) -> NodeId {
     if let Some(handle) = groups.handle(GroupId::inbox_group(group)) {
         let mut changes = handle.raft.server_metrics();
-        let before = handle.leader();
+        let known_leader = handle.leader();
         while changes.changed().await.is_ok() {
-            if let Some(leader) = handle.leader().filter(|leader| ![before, asked].contains(&Some(*leader))) {
+            if let Some(leader) = handle.leader()
+                && Some(leader) != known_leader
+                && Some(leader) != target
+            {
                 return leader;
             }
         }
     }
+
     std::future::pending().await
 }
 
-/// Once the response from `asked` is overdue, polls the other replicas until one of them is the leader, and returns
+/// Once the response from `target` is overdue, polls the other replicas until one of them is the leader, and returns
 /// that node.
-async fn find_successor(groups: &Groups, group: InboxGroup, asked: NodeId, waits: Duration) -> NodeId {
-    let mut pause = waits + READ_ATTEMPT_TIMEOUT;
+async fn find_successor(groups: &Groups, group: InboxGroup, target: NodeId, hold_time: Duration) -> NodeId {
+    let mut pause = hold_time + READ_ATTEMPT_TIMEOUT;
     loop {
-        if let Some(leader) = probe_for_leader(groups, group, Some(asked), pause).await {
+        if let Some(leader) = probe_for_leader(groups, group, Some(target), pause).await {
             return leader;
         }
         pause = groups.config().heartbeat;
@@ -92,25 +99,34 @@ async fn find_successor(groups: &Groups, group: InboxGroup, asked: NodeId, waits
 async fn probe_for_leader(
     groups: &Groups,
     group: InboxGroup,
-    asked: Option<NodeId>,
+    excluded: Option<NodeId>,
     pause: Duration,
 ) -> Option<NodeId> {
     sleep(pause).await;
-    let (topology, partition) = (groups.topology(), group.placement_partition());
+
+    // While the group moves, a former replica may still be its leader.
+    let topology = groups.topology();
+    let partition = group.placement_partition();
     let mut peers: BTreeSet<NodeId> = topology.former_replicas.get(&partition).cloned().unwrap_or_default();
     peers.extend(topology.placement.get(&partition).into_iter().flatten());
-    peers.retain(|peer| *peer != groups.me() && Some(*peer) != asked);
-    let asks = &[ReadPointQuery { group: GroupId::inbox_group(group), saved_term: None }];
-    let if_leader = |peer| async move {
-        let request = wire::read_point_request(asks).encode_to_vec().into();
+    peers.retain(|peer| *peer != groups.me() && Some(*peer) != excluded);
+
+    let queries = &[ReadPointQuery { group: GroupId::inbox_group(group), saved_term: None }];
+    let probe = |peer| async move {
+        let request = wire::read_point_request(queries).encode_to_vec().into();
         let reply = groups.mesh().call(peer, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await.ok()?;
-        let answers = wire::read_point_results(asks, &ReadPointReply::decode(reply).ok()?);
-        matches!(answers[..], [ReadPointResult::Point { .. }]).then_some(peer)
+        let results = wire::read_point_results(queries, &ReadPointReply::decode(reply).ok()?);
+        match results[..] {
+            [ReadPointResult::Point { .. }] => Some(peer),
+            _ => None,
+        }
     };
-    let mut answers: FuturesUnordered<_> = peers.into_iter().map(if_leader).collect();
-    loop {
-        if let Some(leader) = answers.next().await? {
-            return Some(leader);
+
+    let mut probes: FuturesUnordered<_> = peers.into_iter().map(probe).collect();
+    while let Some(leader) = probes.next().await {
+        if leader.is_some() {
+            return leader;
         }
     }
+    None
 }

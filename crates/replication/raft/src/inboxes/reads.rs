@@ -84,15 +84,16 @@ impl InboxGroupReader {
         let Some(hosted) = self.local_replica_at(after).await else {
             return self.changes_from_leader(after, true).await;
         };
-        let here = wait_for_local_changes(&hosted, self.groups.me(), after, CHANGE_POLL_TIMEOUT).await;
-        if has_changes(&here) {
-            return Some(here);
+
+        let local = wait_for_local_changes(&hosted, self.groups.me(), after, CHANGE_POLL_TIMEOUT).await;
+        if has_changes(&local) {
+            return Some(local);
         }
         // A disconnected replica looks the same as an idle one, so the leader is queried as well.
         tokio::select! {
             biased;
-            changed = wait_for_local_changes(&hosted, self.groups.me(), here.through, INBOX_READ_TIMEOUT) => Some(changed),
-            Some(changed) = self.changes_from_leader(here.through, false) => Some(changed),
+            changed = wait_for_local_changes(&hosted, self.groups.me(), local.through, INBOX_READ_TIMEOUT) => Some(changed),
+            Some(changed) = self.changes_from_leader(local.through, false) => Some(changed),
         }
     }
 
@@ -107,52 +108,72 @@ impl InboxGroupReader {
     }
 
     pub(crate) async fn query(&self, query: Query) -> Option<(LogIndex, InboxQueryResponse)> {
-        let LeaderResponse::Query(index, answer) = self.send_to_leader(&LeaderRequest::Query(query)).await? else {
+        let LeaderResponse::Query(index, response) = self.send_to_leader(&LeaderRequest::Query(query)).await? else {
             return None;
         };
-        Some((index, answer))
+        Some((index, response))
     }
 
+    /// Runs a query on the local replica without a read point, so the result may be slightly stale. Returns `None` if
+    /// there is no replica, or if it is a follower that is not in sync.
     pub(crate) fn peek(&self, query: &Query) -> Option<InboxQueryResponse> {
         let hosted = self.groups.readable_inbox_replica(self.group)?;
-        let keeps_up = hosted.handle().apply_lag().is_some_and(|behind| behind <= LAG_ENTRIES_MAX);
+        let is_in_sync = hosted.handle().apply_lag().is_some_and(|lag| lag <= LAG_ENTRIES_MAX);
         let now = hosted.replica().now();
-        (keeps_up || hosted.handle().is_leader()).then(|| hosted.replica().read().state.state.execute_query(query, now))
+        if !is_in_sync && !hosted.handle().is_leader() {
+            return None;
+        }
+
+        Some(hosted.replica().read().state.state.execute_query(query, now))
     }
 
     /// Returns the local replica if it is in sync and has applied `index`, or applies it after a short wait.
     async fn local_replica_at(&self, index: LogIndex) -> Option<Arc<HostedInboxes>> {
         let hosted = self.groups.readable_inbox_replica(self.group)?;
-        let lacks = index.0.saturating_sub(hosted.replica().position().index);
-        let keeps_up = lacks.max(hosted.handle().apply_lag().unwrap_or(0)) <= LAG_ENTRIES_MAX;
-        (keeps_up && (lacks == 0 || wait_until_applied(&hosted, index, LOCAL_APPLY_TIMEOUT).await.is_ok()))
-            .then_some(hosted)
+        let missing_entries = index.0.saturating_sub(hosted.replica().position().index);
+        let apply_lag = hosted.handle().apply_lag().unwrap_or(0);
+        if missing_entries > LAG_ENTRIES_MAX || apply_lag > LAG_ENTRIES_MAX {
+            return None;
+        }
+
+        if missing_entries > 0 {
+            wait_until_applied(&hosted, index, LOCAL_APPLY_TIMEOUT).await.ok()?;
+        }
+        Some(hosted)
     }
 
-    async fn read_local_pages(&self, hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> Option<Vec<FetchedPage>> {
-        let pages = pages::read(hosted, asks).await;
-        if !self.is_failing.swap(pages.is_err(), Ordering::Relaxed)
-            && let Err(error) = &pages
-        {
+    async fn read_local_pages(
+        &self,
+        hosted: &HostedInboxes,
+        requests: &[InboxReadRequest],
+    ) -> Option<Vec<FetchedPage>> {
+        let pages = pages::read(hosted, requests).await;
+
+        let was_failing = self.is_failing.swap(pages.is_err(), Ordering::Relaxed);
+        if !was_failing && let Err(error) = &pages {
             tracing::warn!(group = %hosted.handle().id(), %error, "cannot read an inbox from the local replica");
         }
         pages.ok()
     }
 
-    async fn send_to_leader(&self, query: &LeaderRequest) -> Option<LeaderResponse> {
-        let within = query.long_poll_timeout() + INBOX_READ_TIMEOUT;
-        let try_at = |to| async move {
-            if to == self.groups.me() {
-                return self.respond_as_leader(to, query).await;
+    async fn send_to_leader(&self, request: &LeaderRequest) -> Option<LeaderResponse> {
+        let time_limit = request.long_poll_timeout() + INBOX_READ_TIMEOUT;
+        let try_at = |target| async move {
+            if target == self.groups.me() {
+                return self.respond_as_leader(target, request).await;
             }
-            let request = payload::encode_as(formats::INBOXES, query).map_err(|_| LeaderCallError::Unavailable)?;
-            let id = GroupId::inbox_group(self.group).0;
-            let reply = self.groups.mesh().call(to, Kind::InboxRead as u32, id, 0, request.into(), within).await;
-            let reply = reply.ok().and_then(|reply| payload::decode_up_to(formats::INBOXES, &reply).ok());
-            reply.unwrap_or(Err(LeaderCallError::Unavailable))
+
+            let encoded = payload::encode_as(formats::INBOXES, request).map_err(|_| LeaderCallError::Unavailable)?;
+            let group = GroupId::inbox_group(self.group).0;
+            let reply =
+                self.groups.mesh().call(target, Kind::InboxRead as u32, group, 0, encoded.into(), time_limit).await;
+            let reply = reply.map_err(|_| LeaderCallError::Unavailable)?;
+            payload::decode_up_to(formats::INBOXES, &reply).unwrap_or(Err(LeaderCallError::Unavailable))
         };
+
         // The future is boxed so that it does not enlarge the futures of local reads.
-        timeout(within, Box::pin(call_leader(&self.groups, self.group, query.long_poll_timeout(), try_at))).await.ok()
+        let call = Box::pin(call_leader(&self.groups, self.group, request.long_poll_timeout(), try_at));
+        timeout(time_limit, call).await.ok()
     }
 
     /// Handles a peer's read request locally. The request is never forwarded, so it cannot loop between nodes.
@@ -165,11 +186,11 @@ impl InboxGroupReader {
     async fn respond_as_leader(
         &self,
         caller: NodeId,
-        question: &LeaderRequest,
+        request: &LeaderRequest,
     ) -> Result<LeaderResponse, LeaderCallError> {
         let hosted = self.groups.inbox_replica(self.group).ok_or(LeaderCallError::Unavailable)?;
         LeaderCallError::require_leader(hosted.handle())?;
-        match question {
+        match request {
             LeaderRequest::Read { at_least, asks } => {
                 wait_until_applied(&hosted, *at_least, READ_ATTEMPT_TIMEOUT).await?;
                 let asks = asks.get(..REQUESTS_PER_READ_MAX).unwrap_or(asks);
@@ -178,13 +199,14 @@ impl InboxGroupReader {
             LeaderRequest::Changed { after, .. } => {
                 wait_until_applied(&hosted, *after, READ_ATTEMPT_TIMEOUT).await?;
                 Ok(LeaderResponse::Changed(
-                    wait_for_local_changes(&hosted, caller, *after, question.long_poll_timeout()).await,
+                    wait_for_local_changes(&hosted, caller, *after, request.long_poll_timeout()).await,
                 ))
             }
             LeaderRequest::Query(query) => {
-                let asks = [read_point::ReadPointQuery { group: hosted.handle().id(), saved_term: None }];
+                // A query is linearizable, so it first waits for a read point.
+                let queries = [read_point::ReadPointQuery { group: hosted.handle().id(), saved_term: None }];
                 let [ReadPointResult::Point { index, .. }] =
-                    self.read_points.resolve(caller, &asks, READ_ATTEMPT_TIMEOUT).await[..]
+                    self.read_points.resolve(caller, &queries, READ_ATTEMPT_TIMEOUT).await[..]
                 else {
                     return Err(LeaderCallError::Unavailable);
                 };
@@ -208,8 +230,12 @@ impl LeaderRequest {
     }
 }
 
-async fn wait_until_applied(hosted: &HostedInboxes, index: LogIndex, within: Duration) -> Result<(), LeaderCallError> {
-    match timeout(within, hosted.replica().watch().wait_for(|position| position.index >= index.0)).await {
+async fn wait_until_applied(
+    hosted: &HostedInboxes,
+    index: LogIndex,
+    time_limit: Duration,
+) -> Result<(), LeaderCallError> {
+    match timeout(time_limit, hosted.replica().watch().wait_for(|position| position.index >= index.0)).await {
         Ok(Ok(_)) => Ok(()),
         _ => Err(LeaderCallError::Unavailable),
     }
@@ -223,19 +249,23 @@ async fn wait_for_local_changes(
     mut after: LogIndex,
     wait: Duration,
 ) -> ChangedAttachments {
-    let until = Instant::now() + wait;
+    let deadline = Instant::now() + wait;
     let mut positions = hosted.replica().watch();
     loop {
         let mut changed = hosted.replica().read().state.state.changes_after(node, after);
         // The state machine does not see Raft's internal entries, so its index can be lower than `after`.
         after = after.max(changed.through);
         changed.through = after;
-        if has_changes(&changed) || Instant::now() >= until || timeout_at(until, positions.changed()).await.is_err() {
+        if has_changes(&changed)
+            || Instant::now() >= deadline
+            || timeout_at(deadline, positions.changed()).await.is_err()
+        {
             return changed;
         }
     }
 }
 
+/// A result without a list of attachments counts as a change, because any attachment may have changed.
 fn has_changes(changed: &ChangedAttachments) -> bool {
     changed.attachments.as_ref().is_none_or(|attachments| !attachments.is_empty())
 }

@@ -65,12 +65,14 @@ impl GroupRelay<'_> {
     async fn send_batches(&self) {
         let mut is_failing = false;
         loop {
-            let offered = self.send_batch().await;
-            let was_failing = std::mem::replace(&mut is_failing, offered.is_err());
-            match offered {
-                Ok(Some(until)) => {
-                    self.target_offset.send_replace(until);
-                    self.hosted.relayed.send_modify(|offsets| *offsets.entry(self.target).or_default() = until);
+            let result = self.send_batch().await;
+            let was_failing = is_failing;
+            is_failing = result.is_err();
+
+            match result {
+                Ok(Some(offset)) => {
+                    self.target_offset.send_replace(offset);
+                    self.hosted.relayed.send_modify(|offsets| *offsets.entry(self.target).or_default() = offset);
                 }
                 Ok(None) => self.has_pending.notified().await,
                 Err(error) => {
@@ -86,15 +88,24 @@ impl GroupRelay<'_> {
     /// Sends the next pending messages and returns the target's offset, or `None` if no messages are pending.
     async fn send_batch(&self) -> Result<Option<u64>, String> {
         let from = *self.target_offset.borrow();
-        let (messages, max_bytes) = (BATCH_OPERATIONS_MAX as u32, BATCH_BYTES_MAX as u32);
-        let ask = InboxReadRequest { reader: Reader::Group(self.target), from, max_messages: messages, max_bytes };
-        let page = pages::read_page(self.hosted, &ask).await.map_err(|e| e.to_string())?;
-        let Some(page) = page.filter(|page| page.has_more || !page.items.is_empty()) else { return Ok(None) };
+        let request = InboxReadRequest {
+            reader: Reader::Group(self.target),
+            from,
+            max_messages: BATCH_OPERATIONS_MAX as u32,
+            max_bytes: BATCH_BYTES_MAX as u32,
+        };
+        let page = pages::read_page(self.hosted, &request).await.map_err(|error| error.to_string())?;
+        let Some(page) = page else { return Ok(None) };
+        if page.items.is_empty() && !page.has_more {
+            return Ok(None);
+        }
+
         let source = IngestSource::Group { group: self.source, from, until: page.next };
         let messages = page.items.into_iter().filter_map(to_publish).collect();
-        let take = Ingest { source, messages, new_sessions: Vec::new(), closed_connections: Vec::new() };
-        match steps::propose_maintenance(self.groups, self.target, InboxMaintenance::Ingest(Box::new(take))).await {
-            Some(Outcome::GroupOffset(until)) => Ok(Some(until)),
+        let ingest = Ingest { source, messages, new_sessions: Vec::new(), closed_connections: Vec::new() };
+
+        match steps::propose_maintenance(self.groups, self.target, InboxMaintenance::Ingest(Box::new(ingest))).await {
+            Some(Outcome::GroupOffset(offset)) => Ok(Some(offset)),
             _ => Err("no quorum responded in time".to_owned()),
         }
     }
@@ -102,12 +113,13 @@ impl GroupRelay<'_> {
     /// Removes the messages that the target has stored. This runs separately from sending, so that no message waits for
     /// this commit.
     async fn remove_relayed(&self) {
-        let mut taken = self.target_offset.subscribe();
-        while taken.changed().await.is_ok() {
+        let mut target_offset = self.target_offset.subscribe();
+        while target_offset.changed().await.is_ok() {
             sleep(RELAY_CLEANUP_DELAY).await;
-            let until = *taken.borrow_and_update();
-            if !self.hosted.proposer.propose_maintenance(InboxMaintenance::Relayed(self.target, until)).await {
-                taken.mark_changed();
+            let offset = *target_offset.borrow_and_update();
+            if !self.hosted.proposer.propose_maintenance(InboxMaintenance::Relayed(self.target, offset)).await {
+                // The commit failed, so the next iteration must try again.
+                target_offset.mark_changed();
             }
         }
     }
@@ -117,9 +129,9 @@ impl GroupRelay<'_> {
 /// the message, so the publish carries the remaining expiry interval, rounded up.
 fn to_publish(item: Item<Arc<Message>>) -> Option<Publish> {
     let (mut message, (to, id)) = (item.message?, *item.relay?);
-    let left_s = item.expires_in_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));
-    if left_s.is_some() && left_s != message.properties.expiry_s {
-        Arc::make_mut(&mut message).properties.expiry_s = left_s;
+    let remaining_s = item.expires_in_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));
+    if remaining_s.is_some() && remaining_s != message.properties.expiry_s {
+        Arc::make_mut(&mut message).properties.expiry_s = remaining_s;
     }
     Some(Publish { message, publisher: None, id, to })
 }

@@ -54,39 +54,58 @@ impl SendRounds {
 
     /// Waits until a batch may be sent. A full batch does not linger for more operations.
     pub(crate) async fn join_round(&self, is_full: bool) -> RoundTicket {
-        let found = self.latest.lock().number;
+        let round_on_arrival = self.latest.lock().number;
         loop {
             let changed = self.changed.notified();
-            match self.try_join_round(found, is_full) {
-                Ok(turn) => return turn,
-                Err(ends_by) => drop(timeout_at(ends_by, changed).await),
+            match self.try_join_round(round_on_arrival, is_full) {
+                Ok(ticket) => return ticket,
+                Err(retry_at) => {
+                    let _ = timeout_at(retry_at, changed).await;
+                }
             }
         }
     }
 
-    fn try_join_round(&self, found: u64, is_full: bool) -> Result<RoundTicket, Instant> {
-        let (mut round, now) = (self.latest.lock(), Instant::now());
-        let is_open =
-            round.operations.is_some() && (round.number != found || now < round.started_at + ROUND_JOIN_WINDOW);
-        if !is_open {
-            let is_gathered = is_full || self.waiting.load(SeqCst) >= self.linger_target.load(SeqCst);
-            if now < round.deadline && (round.batches_in_flight > 0 || !is_gathered) {
+    /// Joins the latest round, or starts the next one. If neither is allowed yet, returns the latest time to try again.
+    fn try_join_round(&self, round_on_arrival: u64, is_full: bool) -> Result<RoundTicket, Instant> {
+        let mut round = self.latest.lock();
+        let now = Instant::now();
+
+        // A batch may join a round that began while it waited, or just before, until a batch of that round completes.
+        let none_completed = round.operations.is_some();
+        let began_while_waiting = round.number != round_on_arrival;
+        let may_join = none_completed && (began_while_waiting || now < round.started_at + ROUND_JOIN_WINDOW);
+
+        if !may_join {
+            // Before its deadline, the next round needs the previous one to be complete and enough queued operations.
+            let has_enough = is_full || self.waiting.load(SeqCst) >= self.linger_target.load(SeqCst);
+            if now < round.deadline && (round.batches_in_flight > 0 || !has_enough) {
                 return Err(round.deadline);
             }
-            let (number, deadline) = (round.number + 1, now + ROUND_TIMEOUT);
-            *round = Round { number, started_at: now, deadline, batches_in_flight: 0, operations: Some(0) };
+
+            *round = Round {
+                number: round.number + 1,
+                started_at: now,
+                deadline: now + ROUND_TIMEOUT,
+                batches_in_flight: 0,
+                operations: Some(0),
+            };
             self.changed.notify_waiters();
         }
+
         round.batches_in_flight += 1;
         Ok(RoundTicket(round.number))
     }
 
     /// Records the number of operations that a batch has dequeued.
-    pub(crate) fn record_sent(&self, turn: &RoundTicket, operations: usize) {
+    pub(crate) fn record_sent(&self, ticket: &RoundTicket, operations: usize) {
         self.waiting.fetch_sub(operations, SeqCst);
+
         let mut round = self.latest.lock();
-        if round.number == turn.0 {
-            round.operations = round.operations.map(|others| others + operations);
+        if round.number == ticket.0
+            && let Some(total) = &mut round.operations
+        {
+            *total += operations;
         }
     }
 
@@ -94,15 +113,20 @@ impl SendRounds {
     ///
     /// The next batches wait until the number of queued operations reaches three quarters of the number that were
     /// outstanding. They wait at most half as long as the current batches took.
-    pub(crate) fn record_completed(&self, RoundTicket(number): RoundTicket) {
+    pub(crate) fn record_completed(&self, ticket: RoundTicket) {
         let mut round = self.latest.lock();
-        if round.number != number {
+        if round.number != ticket.0 {
+            // The batch was slow, and a later round has begun without it.
             return;
         }
+
+        // The first batch to complete sets the number of operations that the next round waits for.
         if let Some(operations) = round.operations.take() {
-            let in_flight = operations + self.waiting.load(SeqCst);
-            self.linger_target.store((in_flight * 3 / 4).min(LINGER_OPERATIONS_MAX), SeqCst);
+            let outstanding = operations + self.waiting.load(SeqCst);
+            self.linger_target.store((outstanding * 3 / 4).min(LINGER_OPERATIONS_MAX), SeqCst);
         }
+
+        // The last one sets how long the next round waits for them.
         round.batches_in_flight -= 1;
         if round.batches_in_flight == 0 {
             let now = Instant::now();

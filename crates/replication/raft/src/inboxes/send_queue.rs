@@ -9,7 +9,6 @@ use crate::{
         steps,
     },
 };
-use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::InboxError;
 use rollcall_inbox::{Batch, Operation, Outcome, ReceiptAction, RepublishAction, SpoolId, Step, StepOutcome};
@@ -88,15 +87,15 @@ impl SendQueue {
         self.state.lock().bytes == 0
     }
 
-    /// Waits until `holds` returns true. Pass [`Self::has_capacity`] or [`Self::is_empty`]; both are true once the
+    /// Waits until `condition` returns true. Pass [`Self::has_capacity`] or [`Self::is_empty`]; both are true once the
     /// incarnation has ended.
-    pub(crate) async fn wait_until(self: Arc<Self>, holds: fn(&Self) -> bool) {
+    pub(crate) async fn wait_until(self: Arc<Self>, condition: fn(&Self) -> bool) {
         loop {
-            let settled = self.batch_completed.notified();
-            if holds(&self) {
+            let batch_completed = self.batch_completed.notified();
+            if condition(&self) {
                 return;
             }
-            settled.await;
+            batch_completed.await;
         }
     }
 
@@ -114,36 +113,47 @@ impl SendQueue {
     }
 
     async fn send_batches(&self, groups: &Groups, group: InboxGroup, owner: Owner) {
-        let (mut number, mut max) = (OperationNumber(1), BATCH_OPERATIONS_MAX);
+        let mut number = OperationNumber(1);
+        let mut operations_max = BATCH_OPERATIONS_MAX;
+
         loop {
-            let turn = self.rounds.join_round(self.wait_for_operations(max).await).await;
-            let (operations, replies, bytes) = self.next_batch(max);
-            self.rounds.record_sent(&turn, operations.len());
-            let encoded_bytes = bytes - operations.len() * QUEUED_OVERHEAD_BYTES;
-            let are_publishes = Vec::from_iter(operations.iter().map(|one| matches!(one, Operation::Publish(_))));
+            let is_full = self.wait_for_operations(operations_max).await;
+            let ticket = self.rounds.join_round(is_full).await;
+            let (operations, replies, queued_bytes) = self.next_batch(operations_max);
+            self.rounds.record_sent(&ticket, operations.len());
+
+            let encoded_bytes = queued_bytes - operations.len() * QUEUED_OVERHEAD_BYTES;
+            let is_publish: Vec<_> =
+                operations.iter().map(|operation| matches!(operation, Operation::Publish(_))).collect();
             let proposal = Proposal::with_capacity(&Step::Batch(Batch { owner, number, operations }), encoded_bytes);
-            let outcome =
-                OptionFuture::from(proposal.as_ref().map(|step| steps::propose_with_retry(groups, group, step))).await;
-            self.rounds.record_completed(turn);
+            let outcome = match &proposal {
+                Some(proposal) => Some(steps::propose_with_retry(groups, group, proposal).await),
+                None => None,
+            };
+            self.rounds.record_completed(ticket);
+
             match outcome {
                 Some(StepOutcome::Batch(outcomes)) => {
                     number.0 += 1;
-                    max = next_batch_limit(&outcomes);
-                    // No one learns of a stale publish, because its connection has ended.
-                    for _ in
-                        are_publishes.into_iter().zip(&outcomes).filter(|pair| matches!(pair, (true, Outcome::Stale)))
-                    {
-                        metrics::counter!("rollcall_messages_dropped_total", "reason" => "publisher_gone").increment(1);
+                    operations_max = next_batch_limit(&outcomes);
+                    count_stale_publishes(&is_publish, &outcomes);
+                    for (reply, outcome) in replies.into_iter().zip(outcomes) {
+                        let _ = reply.send(Ok(outcome));
                     }
-                    replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
                 }
                 Some(_) => {
-                    return tracing::warn!(%group, incarnation = %owner.incarnation, "an inbox group rejected this incarnation");
+                    tracing::warn!(%group, incarnation = %owner.incarnation, "an inbox group rejected this incarnation");
+                    return;
                 }
                 // A single operation is too large for a log entry. Fail it, so that it does not block the queue.
-                None => replies.into_iter().for_each(|reply| drop(reply.send(Err(InboxError::Unavailable)))),
+                None => {
+                    for reply in replies {
+                        let _ = reply.send(Err(InboxError::Unavailable));
+                    }
+                }
             }
-            self.state.lock().bytes -= bytes;
+
+            self.state.lock().bytes -= queued_bytes;
             self.batch_completed.notify_waiters();
         }
     }
@@ -160,28 +170,45 @@ impl SendQueue {
 
     /// Dequeues a batch. Returns its operations, their reply channels, and the bytes that they count towards the queue
     /// limit.
-    fn next_batch(&self, max: usize) -> (Vec<Operation>, Vec<ReplySender>, usize) {
+    fn next_batch(&self, operations_max: usize) -> (Vec<Operation>, Vec<ReplySender>, usize) {
         let mut queue = self.state.lock();
         let QueueState { waiting, spool_bytes, .. } = &mut *queue;
-        let (mut count, mut bytes) = (0, 0);
-        for queued in waiting.iter().take(max) {
+
+        // The first operation is always taken, even if it exceeds the size limit.
+        let mut count = 0;
+        let mut bytes = 0;
+        for queued in waiting.iter().take(operations_max) {
             if count > 0 && bytes + queued.bytes > BATCH_BYTES_MAX {
                 break;
             }
             count += 1;
             bytes += queued.bytes;
         }
+
+        // The spool records of the batch no longer count as waiting.
         for (spool, sent) in waiting.iter().take(count).flat_map(|queued| spool_records(&queued.operation)) {
-            if let Some(left) = spool_bytes.get_mut(spool) {
-                *left -= sent;
+            if let Some(remaining) = spool_bytes.get_mut(spool) {
+                *remaining -= sent;
             }
         }
-        spool_bytes.retain(|_, left| *left > 0);
+        spool_bytes.retain(|_, remaining| *remaining > 0);
+
         let (operations, replies) = waiting.drain(..count).map(|queued| (queued.operation, queued.reply)).unzip();
         if waiting.is_empty() {
             waiting.shrink_to(BATCH_OPERATIONS_MAX);
         }
+
         (operations, replies, bytes + count * QUEUED_OVERHEAD_BYTES)
+    }
+}
+
+/// A publish is stale if its connection had ended when it was applied. No publisher is left to receive that outcome, so
+/// the dropped message is counted here.
+fn count_stale_publishes(is_publish: &[bool], outcomes: &[Outcome]) {
+    for (&is_publish, outcome) in is_publish.iter().zip(outcomes) {
+        if is_publish && matches!(outcome, Outcome::Stale) {
+            metrics::counter!("rollcall_messages_dropped_total", "reason" => "publisher_gone").increment(1);
+        }
     }
 }
 
@@ -205,9 +232,16 @@ fn spool_records(operation: &Operation) -> impl Iterator<Item = (&SpoolId, u64)>
 /// Returns the maximum number of operations for the next batch. It assumes that each message goes to as many inboxes as
 /// those of the previous batch did, according to `outcomes`.
 fn next_batch_limit(outcomes: &[Outcome]) -> usize {
-    let places = |outcome: &Outcome| if let Outcome::Queued(queued) = outcome { queued.inboxes as usize } else { 0 };
-    let places: usize = outcomes.iter().map(places).sum();
-    (BATCH_FAN_OUT_MAX * outcomes.len() / places.max(1)).clamp(1, BATCH_OPERATIONS_MAX)
+    let mut fan_out = 0;
+    for outcome in outcomes {
+        if let Outcome::Queued(queued) = outcome {
+            fan_out += queued.inboxes as usize;
+        }
+    }
+
+    // The limit on the fan-out, divided by the mean fan-out of one operation.
+    let limit = BATCH_FAN_OUT_MAX * outcomes.len() / fan_out.max(1);
+    limit.clamp(1, BATCH_OPERATIONS_MAX)
 }
 
 #[cfg(test)]

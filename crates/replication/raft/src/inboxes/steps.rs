@@ -22,16 +22,17 @@ use rollcall_types::{GroupId, InboxGroup, NodeId, formats};
 use serde::{Serialize, de::DeserializeOwned};
 use std::time::Duration;
 
+/// The length of the whole encoded outcome, or the reason why there is none.
 type ReplyHeader = Result<usize, LeaderCallError>;
 
 /// Sends a proposal to the inbox group's leader and retries until its outcome is known. The caller must apply a
 /// timeout.
 pub(crate) async fn propose_with_retry(groups: &Groups, group: InboxGroup, proposal: &Proposal) -> StepOutcome {
-    let try_at = |to| async move {
-        if to == groups.me() {
+    let try_at = |target| async move {
+        if target == groups.me() {
             return propose_local(groups, group, proposal.clone()).await;
         }
-        propose_remote(groups, group, to, proposal).await
+        propose_remote(groups, group, target, proposal).await
     };
     call_leader(groups, group, Duration::ZERO, try_at).await
 }
@@ -40,14 +41,14 @@ pub(crate) async fn propose_with_retry(groups: &Groups, group: InboxGroup, propo
 pub(crate) async fn propose_maintenance(groups: &Groups, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
     // A command that copies messages from a feed is never forwarded to another leader. Its messages were selected using
     // the local state, which may lack subscriptions if this node is no longer the leader.
-    let stays_here =
-        matches!(&step, InboxMaintenance::Ingest(take) if matches!(take.source, IngestSource::Feed { .. }));
+    let is_local_only =
+        matches!(&step, InboxMaintenance::Ingest(ingest) if matches!(ingest.source, IngestSource::Feed { .. }));
+
     let proposal = Proposal::from_step(&Step::Maintenance(step))?;
-    let outcome = match stays_here {
-        true => propose_local(groups, group, proposal).await.ok()?,
-        false => {
-            tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, propose_with_retry(groups, group, &proposal)).await.ok()?
-        }
+    let outcome = if is_local_only {
+        propose_local(groups, group, proposal).await.ok()?
+    } else {
+        tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, propose_with_retry(groups, group, &proposal)).await.ok()?
     };
     match outcome {
         StepOutcome::Maintenance(outcome) => Some(outcome),
@@ -59,38 +60,37 @@ async fn propose_local(groups: &Groups, group: InboxGroup, proposal: Proposal) -
     groups.inbox_replica(group).ok_or(LeaderCallError::Unavailable)?.proposer.propose(proposal).await
 }
 
+/// Makes one attempt to commit a proposal on `target`, and fetches its outcome in as many chunks as it takes.
 async fn propose_remote(
     groups: &Groups,
     group: InboxGroup,
-    to: NodeId,
+    target: NodeId,
     proposal: &Proposal,
 ) -> Result<StepOutcome, LeaderCallError> {
-    let (mut outcome, mut length) = (Vec::new(), None);
-    while length.is_none_or(|length| outcome.len() < length) {
-        let request =
-            encode_with_header(&outcome.len(), &proposal.encoded).map_err(|_| LeaderCallError::Unavailable)?;
-        let call = groups.mesh().call(
-            to,
-            Kind::InboxPropose as u32,
-            GroupId::inbox_group(group).0,
-            0,
-            request,
-            PROPOSE_ATTEMPT_TIMEOUT,
-        );
-        let (head, part) = call
-            .await
-            .ok()
-            .and_then(|reply| split_header::<ReplyHeader>(&reply))
-            .ok_or(LeaderCallError::Unavailable)?;
-        let whole = head?;
-        // The outcome is fetched in chunks, and its length can change if a fence is applied between two of them. The
-        // caller must then retry.
-        if *length.get_or_insert(whole) != whole || part.is_empty() {
+    let group_id = GroupId::inbox_group(group);
+    let mut outcome = Vec::new();
+    let mut first_length = None;
+
+    loop {
+        let offset = outcome.len();
+        let request = encode_with_header(&offset, &proposal.encoded).map_err(|_| LeaderCallError::Unavailable)?;
+        let call =
+            groups.mesh().call(target, Kind::InboxPropose as u32, group_id.0, 0, request, PROPOSE_ATTEMPT_TIMEOUT);
+        let reply = call.await.map_err(|_| LeaderCallError::Unavailable)?;
+        let (header, chunk) = split_header::<ReplyHeader>(&reply).ok_or(LeaderCallError::Unavailable)?;
+        let length = header?;
+
+        // The length of the outcome can change if a fence is applied between two chunks. The caller must then retry.
+        let expected_length = *first_length.get_or_insert(length);
+        if length != expected_length || chunk.is_empty() {
             return Err(LeaderCallError::Unavailable);
         }
-        outcome.extend_from_slice(&part);
+
+        outcome.extend_from_slice(&chunk);
+        if outcome.len() >= length {
+            return payload::decode_body(&outcome).map_err(|_| LeaderCallError::Unavailable);
+        }
     }
-    payload::decode_body(&outcome).map_err(|_| LeaderCallError::Unavailable)
 }
 
 /// Handles a proposal from a peer. The proposal is never forwarded to a third node.
@@ -99,14 +99,15 @@ pub(crate) async fn handle_peer_request(groups: &Groups, group: InboxGroup, requ
     let proposal = Proposal::from_encoded(step).ok_or("cannot decode the proposed step")?;
     let outcome = match propose_local(groups, group, proposal).await {
         Ok(outcome) => outcome,
-        Err(turned_away) => return encode_with_header(&ReplyHeader::Err(turned_away), &[]),
+        Err(rejection) => return encode_with_header(&ReplyHeader::Err(rejection), &[]),
     };
     // The outcome of a maintenance command is sent in one reply, because repeating the command to fetch the rest would
     // give a different outcome.
-    let max = if matches!(outcome, StepOutcome::Batch(_)) { RESPONSE_BYTES_MAX } else { usize::MAX };
-    let outcome = postcard::to_stdvec(&outcome).map_err(|e| e.to_string())?;
+    let chunk_bytes_max = if matches!(outcome, StepOutcome::Batch(_)) { RESPONSE_BYTES_MAX } else { usize::MAX };
+    let outcome = postcard::to_stdvec(&outcome).map_err(|error| error.to_string())?;
     let rest = outcome.get(offset..).unwrap_or_default();
-    encode_with_header(&ReplyHeader::Ok(outcome.len()), rest.get(..max).unwrap_or(rest))
+    let chunk = &rest[..rest.len().min(chunk_bytes_max)];
+    encode_with_header(&ReplyHeader::Ok(outcome.len()), chunk)
 }
 
 fn encode_with_header(head: &impl Serialize, rest: &[u8]) -> Result<Bytes, String> {

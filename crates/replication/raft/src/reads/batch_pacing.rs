@@ -36,11 +36,15 @@ impl BatchPacing {
     /// afterwards.
     pub(crate) async fn begin_request(&self) {
         // Created before the check, so that a request that finishes in between is not missed.
-        let none = self.idle.notified();
-        let since = self.in_flight.lock().since;
-        if since.is_some_and(|since| since.elapsed() > CONCURRENT_START_WINDOW) {
-            let _ = tokio::time::timeout(PACING_DELAY_MAX, none).await;
+        let all_finished = self.idle.notified();
+        let busy_since = self.in_flight.lock().since;
+        if let Some(busy_since) = busy_since
+            && busy_since.elapsed() > CONCURRENT_START_WINDOW
+        {
+            // The wait only makes batches larger, so the request is also sent after a timeout.
+            let _ = tokio::time::timeout(PACING_DELAY_MAX, all_finished).await;
         }
+
         let mut in_flight = self.in_flight.lock();
         in_flight.requests += 1;
         in_flight.since.get_or_insert_with(Instant::now);

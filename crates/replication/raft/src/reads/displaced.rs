@@ -18,20 +18,24 @@ pub(crate) type DisplacedClaim = (ClientId, RevokedClaim);
 /// Notifies the node that owned each claim that a takeover or kick has ended it. Returns true if all those nodes
 /// confirmed.
 pub(crate) async fn confirm_with_owners(groups: &Groups, partition: PartitionId, displaced: &[DisplacedClaim]) -> bool {
-    let ask = |(client_id, claim): &DisplacedClaim| {
-        let (client_id, RevokedClaim { epoch, owner, kicked }) = (client_id.clone(), *claim);
-        async move {
-            let how = if kicked { ClaimEndReason::Kicked } else { ClaimEndReason::Takeover };
-            if owner.node == groups.me() {
-                groups.connections.claim_ended(&client_id, epoch, how);
-            } else if notify(groups, owner.node, &client_id, epoch, how, READ_ATTEMPT_TIMEOUT).await.is_err() {
-                return false;
-            }
-            groups.confirmed_claim_ends().record(partition, epoch);
-            true
-        }
-    };
-    join_all(displaced.iter().map(ask)).await.into_iter().all(|heard| heard)
+    let confirmations = displaced.iter().map(|claim| confirm_with_owner(groups, partition, claim));
+    join_all(confirmations).await.into_iter().all(|is_confirmed| is_confirmed)
+}
+
+/// Notifies the owner of one claim. Its confirmation is recorded, so that later queries need not contact it again.
+async fn confirm_with_owner(groups: &Groups, partition: PartitionId, displaced: &DisplacedClaim) -> bool {
+    let (client_id, claim) = displaced;
+    let RevokedClaim { epoch, owner, kicked } = *claim;
+    let reason = if kicked { ClaimEndReason::Kicked } else { ClaimEndReason::Takeover };
+
+    if owner.node == groups.me() {
+        groups.connections.claim_ended(client_id, epoch, reason);
+    } else if notify(groups, owner.node, client_id, epoch, reason, READ_ATTEMPT_TIMEOUT).await.is_err() {
+        return false;
+    }
+
+    groups.confirmed_claim_ends().record(partition, epoch);
+    true
 }
 
 /// Notifies another node that one of its claims has ended.
@@ -40,27 +44,27 @@ pub(crate) async fn notify(
     owner: NodeId,
     client_id: &ClientId,
     epoch: Epoch,
-    how: ClaimEndReason,
-    within: Duration,
+    reason: ClaimEndReason,
+    timeout: Duration,
 ) -> Result<Bytes, CallError> {
-    let ended = ClaimEnded { client_id: client_id.as_str().to_owned(), epoch: epoch.0, kind: wire_number(how) };
-    groups.mesh().call(owner, Kind::ClaimEnded as u32, 0, 0, ended.encode_to_vec().into(), within).await
+    let ended = ClaimEnded { client_id: client_id.as_str().to_owned(), epoch: epoch.0, kind: wire_number(reason) };
+    groups.mesh().call(owner, Kind::ClaimEnded as u32, 0, 0, ended.encode_to_vec().into(), timeout).await
 }
 
 /// Handles a peer's [`notify`] call.
 pub(crate) fn handle_peer_request(groups: &Groups, ended: &ClaimEnded) -> Result<Bytes, String> {
     let client_id = ClientId::new(&ended.client_id).map_err(|e| e.to_string())?;
-    let kinds = [ClaimEndReason::Takeover, ClaimEndReason::Kicked, ClaimEndReason::NodeLost];
-    let how = kinds
+    let reasons = [ClaimEndReason::Takeover, ClaimEndReason::Kicked, ClaimEndReason::NodeLost];
+    let reason = reasons
         .into_iter()
-        .find(|kind| wire_number(*kind) == ended.kind)
+        .find(|reason| wire_number(*reason) == ended.kind)
         .ok_or("unknown reason for the end of a claim")?;
-    groups.connections.claim_ended(&client_id, Epoch(ended.epoch), how);
+    groups.connections.claim_ended(&client_id, Epoch(ended.epoch), reason);
     Ok(Bytes::new())
 }
 
-fn wire_number(kind: ClaimEndReason) -> u32 {
-    match kind {
+fn wire_number(reason: ClaimEndReason) -> u32 {
+    match reason {
         ClaimEndReason::Takeover => 1,
         ClaimEndReason::Kicked => 2,
         ClaimEndReason::NodeLost => 3,

@@ -86,19 +86,23 @@ pub(crate) enum PartitionQueryResult {
 impl PartitionQueryResult {
     /// Returns the nodes of all clients that the result reports as online.
     fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let (statuses, one, page) = match self {
-            PartitionQueryResult::Statuses(statuses) => (&statuses[..], None, &[][..]),
-            PartitionQueryResult::Facts(facts) => (&[][..], facts.as_ref(), &[][..]),
-            PartitionQueryResult::Client(client) => (&[][..], client.as_ref().map(|(facts, _)| facts), &[][..]),
-            PartitionQueryResult::Page(page) => (&[][..], None, &page.clients[..]),
-            PartitionQueryResult::Will(_) | PartitionQueryResult::LastTransitions(_) => (&[][..], None, &[][..]),
-            PartitionQueryResult::Found(..) | PartitionQueryResult::ReissuedWills(_) => (&[][..], None, &[][..]),
-            PartitionQueryResult::Epochs(_) => (&[][..], None, &[][..]),
-            // Messages are sent to an unresponsive node until it is fenced.
-            PartitionQueryResult::Locations(_) | PartitionQueryResult::Observers(_) => (&[][..], None, &[][..]),
-        };
-        let of_statuses = statuses.iter().filter_map(|status| status.node);
-        of_statuses.chain(one.into_iter().chain(page).chain(self.found_clients()).filter_map(|facts| facts.node))
+        let mut statuses: &[BatchStatusEntry] = &[];
+        let mut summaries: &[ClientSummary] = &[];
+        match self {
+            Self::Statuses(batch) => statuses = batch,
+            Self::Facts(Some(summary)) | Self::Client(Some((summary, _))) => summaries = std::slice::from_ref(summary),
+            Self::Page(page) => summaries = &page.clients,
+            Self::Facts(None) | Self::Client(None) => {}
+            Self::Will(_) | Self::LastTransitions(_) | Self::ReissuedWills(_) | Self::Epochs(_) => {}
+            // The matches of a search are added below.
+            Self::Found(..) => {}
+            // These results route messages, which are sent to an unresponsive node until it is fenced.
+            Self::Locations(_) | Self::Observers(_) => {}
+        }
+
+        let status_nodes = statuses.iter().filter_map(|status| status.node);
+        let summary_nodes = summaries.iter().chain(self.found_clients()).filter_map(|summary| summary.node);
+        status_nodes.chain(summary_nodes)
     }
 
     fn found_clients(&self) -> Vec<&ClientSummary> {
@@ -133,38 +137,55 @@ impl PresenceReads {
     pub(crate) async fn query(
         &self,
         partition: PartitionId,
-        look: PartitionQuery,
+        query: PartitionQuery,
     ) -> Result<PartitionResponse, StatusError> {
-        let until = Instant::now() + self.groups.config().status_deadline;
+        let deadline = Instant::now() + self.groups.config().status_deadline;
+
         while self.groups.readable_replica_of(partition).is_some() {
-            match tokio::time::timeout_at(until, self.query_local(partition, &look)).await {
+            match tokio::time::timeout_at(deadline, self.query_local(partition, &query)).await {
                 // Retry, because a quorum may respond soon, or the unresponsive node that owns a claim may turn out to
                 // be alive.
-                Ok(Err(StatusError::NoQuorum)) if Instant::now() + LOCAL_READ_RETRY_DELAY < until => {
+                Ok(Err(StatusError::NoQuorum)) if Instant::now() + LOCAL_READ_RETRY_DELAY < deadline => {
                     tokio::time::sleep(LOCAL_READ_RETRY_DELAY).await
                 }
-                seen => return seen.unwrap_or(Err(StatusError::NoQuorum)),
+                Ok(result) => return result,
+                Err(_elapsed) => return Err(StatusError::NoQuorum),
             }
         }
+
+        self.query_remote(partition, &query, deadline).await
+    }
+
+    /// Forwards a query to a node that has a replica, and retries until the deadline.
+    async fn query_remote(
+        &self,
+        partition: PartitionId,
+        query: &PartitionQuery,
+        deadline: Instant,
+    ) -> Result<PartitionResponse, StatusError> {
         let group = GroupId::partition(partition);
-        let request = Bytes::from(payload::encode(&look).map_err(|_| StatusError::NotReady)?);
+        let request = Bytes::from(payload::encode(query).map_err(|_| StatusError::NotReady)?);
+
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return Err(StatusError::NoQuorum);
             }
-            if let Some(to) = self.groups.request_target(group) {
+
+            if let Some(target) = self.groups.request_target(group) {
                 // Limit the attempt, so that a dead node leaves time to try another one.
-                let within = READ_ATTEMPT_TIMEOUT.max(left / 2).min(left);
-                let call = self.groups.mesh().call(to, Kind::PresenceRead as u32, group.0, 0, request.clone(), within);
+                let timeout = READ_ATTEMPT_TIMEOUT.max(remaining / 2).min(remaining);
+                let call =
+                    self.groups.mesh().call(target, Kind::PresenceRead as u32, group.0, 0, request.clone(), timeout);
                 if let Ok(reply) = call.await
-                    && let Ok(seen) = payload::decode(&reply)
+                    && let Ok(response) = payload::decode(&reply)
                 {
-                    self.groups.set_leader_hint(group, Some(to));
-                    return Ok(seen);
+                    self.groups.set_leader_hint(group, Some(target));
+                    return Ok(response);
                 }
                 self.groups.set_leader_hint(group, None);
             }
+
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -173,41 +194,52 @@ impl PresenceReads {
     async fn query_local(
         &self,
         partition: PartitionId,
-        look: &PartitionQuery,
+        query: &PartitionQuery,
     ) -> Result<PartitionResponse, StatusError> {
-        let mut reading = pin!(self.reader.read_point(partition));
-        let mut early = None;
-        let point = tokio::select! {
+        let mut read_point = pin!(self.reader.read_point(partition));
+        let mut speculative = None;
+        let read_index = tokio::select! {
             biased;
-            point = &mut reading => point?,
+            read_index = &mut read_point => read_index?,
             // The read point requests for all queried partitions are now in flight. Looking up a thousand client ids
             // takes about as long as their round trip, so do the lookups in the meantime.
-            () = tokio::task::yield_now(), if matches!(look, PartitionQuery::Statuses(_)) => {
+            () = tokio::task::yield_now(), if matches!(query, PartitionQuery::Statuses(_)) => {
                 let hosted = self.groups.readable_replica_of(partition);
-                early = hosted.map(|hosted| query_replica(&hosted.replica().read(), look));
-                reading.await?
+                speculative = hosted.map(|hosted| query_replica(&hosted.replica().read(), query));
+                read_point.await?
             }
         };
+
         let hosted = self.groups.readable_replica_of(partition).ok_or(StatusError::NoQuorum)?;
-        let (seen, displaced) = {
+        let (response, displaced) = {
             let applied = hosted.replica().read();
-            if applied.index() < point {
+            let presence = &applied.state.presence;
+            if applied.index() < read_index {
                 // The replica was closed and reopened in the meantime, and is back at the index of its snapshot.
                 return Err(StatusError::NoQuorum);
             }
-            let seen =
-                early.filter(|seen| seen.index == applied.index()).unwrap_or_else(|| query_replica(&applied, look));
-            if seen.result.nodes().any(|node| self.groups.liveness().is_suspected_in(node, &applied.state.presence)) {
+
+            // The speculative lookup is valid only if no entry has been applied since.
+            let response = match speculative {
+                Some(response) if response.index == applied.index() => response,
+                _ => query_replica(&applied, query),
+            };
+
+            // A client's node may have failed without being fenced yet. The client must not be reported as online.
+            if response.result.nodes().any(|node| self.groups.liveness().is_suspected_in(node, presence)) {
                 return Err(StatusError::NoQuorum);
             }
-            let displaced = self.unconfirmed_displaced(partition, &applied.state.presence, look, &seen.result);
-            (seen, displaced)
+
+            let displaced = self.unconfirmed_displaced(partition, presence, query, &response.result);
+            (response, displaced)
         };
+
+        // After a takeover or kick, the previous owner may still serve a client that the response reports as offline.
         if !displaced.is_empty() && !displaced::confirm_with_owners(&self.groups, partition, &displaced).await {
             return Err(StatusError::NoQuorum);
         }
 
-        Ok(seen)
+        Ok(response)
     }
 
     /// For the clients that the result reports as offline, returns the claims that a takeover or kick ended and whose
@@ -216,61 +248,73 @@ impl PresenceReads {
         &self,
         partition: PartitionId,
         state: &PartitionState,
-        look: &PartitionQuery,
-        seen: &PartitionQueryResult,
+        query: &PartitionQuery,
+        result: &PartitionQueryResult,
     ) -> Vec<DisplacedClaim> {
-        let offline: Vec<&ClientId> = match (look, seen) {
-            (PartitionQuery::Statuses(ids), PartitionQueryResult::Statuses(seen)) => {
-                ids.iter().zip(seen).filter(|(_, status)| !status.online).map(|(id, _)| id).collect()
+        let mut unconfirmed = Vec::new();
+        for client_id in offline_clients(query, result) {
+            for claim in state.revoked_claims(client_id.as_str()) {
+                if !self.groups.confirmed_claim_ends().is_confirmed(partition, claim.epoch) {
+                    unconfirmed.push((client_id.clone(), claim));
+                }
             }
-            (_, PartitionQueryResult::Facts(Some(facts)) | PartitionQueryResult::Client(Some((facts, _))))
-                if !facts.online() =>
-            {
-                vec![&facts.client_id]
-            }
-            (_, PartitionQueryResult::Found(found, _)) => {
-                found.rows().filter(|row| !row.summary.online()).map(|row| &row.summary.client_id).collect()
-            }
-            (_, PartitionQueryResult::Page(page)) => {
-                page.clients.iter().filter(|facts| !facts.online()).map(|facts| &facts.client_id).collect()
-            }
-            _ => Vec::new(),
-        };
-        let claims =
-            offline.into_iter().flat_map(|id| state.revoked_claims(id.as_str()).map(move |claim| (id.clone(), claim)));
-        claims.filter(|(_, claim)| !self.groups.confirmed_claim_ends().is_confirmed(partition, claim.epoch)).collect()
+        }
+        unconfirmed
     }
 
     /// Serves a peer's query from the local replica. The query is never forwarded, which prevents loops.
     pub(crate) async fn handle_peer_request(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
-        let look: PartitionQuery = payload::decode(request).map_err(|e| e.to_string())?;
-        if matches!(&look, PartitionQuery::Statuses(ids) | PartitionQuery::Locations(ids) if ids.len() > BATCH_IDS_MAX)
+        let query: PartitionQuery = payload::decode(request).map_err(|error| error.to_string())?;
+        if let PartitionQuery::Statuses(ids) | PartitionQuery::Locations(ids) = &query
+            && ids.len() > BATCH_IDS_MAX
         {
             return Err(format!("more than {BATCH_IDS_MAX} client ids in one query"));
         }
-        self.groups
-            .readable_replica_of(partition)
-            .ok_or_else(|| format!("partition {partition} has no readable replica on this node"))?;
-        let seen = self.query_local(partition, &look).await.map_err(|e| e.to_string())?;
-        payload::encode(&seen).map(Bytes::from).map_err(|e| e.to_string())
+        if self.groups.readable_replica_of(partition).is_none() {
+            return Err(format!("partition {partition} has no readable replica on this node"));
+        }
+
+        let response = self.query_local(partition, &query).await.map_err(|error| error.to_string())?;
+        payload::encode(&response).map(Bytes::from).map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the clients that the result reports as offline.
+fn offline_clients<'a>(query: &'a PartitionQuery, result: &'a PartitionQueryResult) -> Vec<&'a ClientId> {
+    match result {
+        PartitionQueryResult::Statuses(statuses) => {
+            // A status has no client id. It belongs to the id at the same position in the query.
+            let PartitionQuery::Statuses(ids) = query else { return Vec::new() };
+            ids.iter().zip(statuses).filter(|(_, status)| !status.online).map(|(id, _)| id).collect()
+        }
+        PartitionQueryResult::Facts(Some(summary)) | PartitionQueryResult::Client(Some((summary, _))) => {
+            if summary.online() { Vec::new() } else { vec![&summary.client_id] }
+        }
+        PartitionQueryResult::Found(found, _) => {
+            found.rows().filter(|row| !row.summary.online()).map(|row| &row.summary.client_id).collect()
+        }
+        PartitionQueryResult::Page(page) => {
+            page.clients.iter().filter(|summary| !summary.online()).map(|summary| &summary.client_id).collect()
+        }
+        _ => Vec::new(),
     }
 }
 
 /// Runs a query on the replica's current state, without a read point.
-fn query_replica(applied: &AppliedState<Partition>, look: &PartitionQuery) -> PartitionResponse {
-    PartitionResponse { index: applied.index(), result: query_state(&applied.state, look) }
+fn query_replica(applied: &AppliedState<Partition>, query: &PartitionQuery) -> PartitionResponse {
+    PartitionResponse { index: applied.index(), result: query_state(&applied.state, query) }
 }
 
-pub(crate) fn query_state(partition: &Partition, look: &PartitionQuery) -> PartitionQueryResult {
+pub(crate) fn query_state(partition: &Partition, query: &PartitionQuery) -> PartitionQueryResult {
     let state = &partition.presence;
-    match look {
+    match query {
         PartitionQuery::Statuses(ids) => {
-            let seen = |Status { online, epoch, node }| BatchStatusEntry { online, epoch, node };
-            PartitionQueryResult::Statuses(state.statuses(ids).into_iter().map(seen).collect())
+            let to_entry = |Status { online, epoch, node }| BatchStatusEntry { online, epoch, node };
+            PartitionQueryResult::Statuses(state.statuses(ids).into_iter().map(to_entry).collect())
         }
         PartitionQuery::Facts(id) => PartitionQueryResult::Facts(state.clients().summary(id)),
         PartitionQuery::Client(id) => PartitionQueryResult::Client(
-            state.clients().summary(id).map(|facts| (facts, state.clients().last_disconnect(id))),
+            state.clients().summary(id).map(|summary| (summary, state.clients().last_disconnect(id))),
         ),
         PartitionQuery::LastTransitions(selection) => {
             PartitionQueryResult::LastTransitions(state.clients().last_transitions(selection))
@@ -281,8 +325,9 @@ pub(crate) fn query_state(partition: &Partition, look: &PartitionQuery) -> Parti
         PartitionQuery::Locations(ids) => PartitionQueryResult::Locations(state.locations(ids)),
         PartitionQuery::Observers(id) => PartitionQueryResult::Observers(state.observers_of(id)),
         PartitionQuery::Search(search, after) => {
-            let (found, resume) = state.clients().search(&search.0, &search.1, after.as_ref());
-            PartitionQueryResult::Found(found, resume)
+            let (search, window) = &**search;
+            let (found, resume_after) = state.clients().search(search, window, after.as_ref());
+            PartitionQueryResult::Found(found, resume_after)
         }
         PartitionQuery::ReissuedWills(id, claim) => {
             PartitionQueryResult::ReissuedWills(state.reissued_wills(id, *claim))

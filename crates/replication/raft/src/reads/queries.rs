@@ -96,9 +96,9 @@ impl Queries {
     pub async fn stored_clients(&self, query: ClientListQuery) -> Result<ClientsPage, StatusError> {
         let limit = query.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
         let node = match &query.node {
-            // An unknown node has no clients.
             Some(name) => match self.node_named(name) {
                 Some(node) => Some(node),
+                // An unknown node has no clients.
                 None => return Ok(ClientsPage::default()),
             },
             None => None,
@@ -110,30 +110,32 @@ impl Queries {
             online: query.online,
             since: query.since,
         };
-        let count = self.groups.topology().partitions;
-        let share = share_of_page(limit, usize::from(count));
-        let look = PartitionQuery::Page { filter, from: query.from, limit: u32::try_from(share).unwrap_or(u32::MAX) };
-        let partitions = (0..count).map(PartitionId);
-        let looks = partitions.map(|partition| (partition, look.clone())).collect();
-        let seen = offload(query_all_in_tasks(self.reads.clone(), looks)).await?;
-        let mut parts = Vec::with_capacity(seen.len());
-        let mut read_at = BTreeMap::new();
-        for (partition, PartitionResponse { index, result }) in seen {
+
+        // Every partition returns its share of the page.
+        let partition_count = self.groups.topology().partitions;
+        let share = u32::try_from(share_of_page(limit, usize::from(partition_count))).unwrap_or(u32::MAX);
+        let page_query = PartitionQuery::Page { filter, from: query.from, limit: share };
+        let queries = (0..partition_count).map(|number| (PartitionId(number), page_query.clone())).collect();
+        let responses = offload(query_all_in_tasks(self.reads.clone(), queries)).await?;
+
+        let mut parts = Vec::with_capacity(responses.len());
+        let mut read_indexes = BTreeMap::new();
+        for (partition, PartitionResponse { index, result }) in responses {
             let PartitionQueryResult::Page(part) = result else { return Err(StatusError::NoQuorum) };
-            read_at.insert(partition, index);
+            read_indexes.insert(partition, index);
             parts.push(part);
         }
         let page = ClientPage::merged(parts, limit);
-        let listed = |facts: ClientSummary| {
-            let partition = self.groups.partition_of(&facts.client_id);
-            let last_end = facts.offline();
-            Some(ListedClient {
-                index: *read_at.get(&partition)?,
-                partition,
-                client: self.to_known_client(facts, last_end),
-            })
+
+        // Each client is listed with the log index at which its partition was read.
+        let to_listed = |summary: ClientSummary| {
+            let partition = self.groups.partition_of(&summary.client_id);
+            let last_disconnect = summary.offline();
+            let index = *read_indexes.get(&partition).ok_or(StatusError::NoQuorum)?;
+            Ok(ListedClient { index, partition, client: self.to_known_client(summary, last_disconnect) })
         };
-        let clients = page.clients.into_iter().map(listed).collect::<Option<_>>().ok_or(StatusError::NoQuorum)?;
+        let clients = page.clients.into_iter().map(to_listed).collect::<Result<_, StatusError>>()?;
+
         Ok(ClientsPage { clients, next: page.next })
     }
 }
@@ -149,58 +151,71 @@ fn share_of_page(limit: usize, partitions: usize) -> usize {
 /// Queries all partitions concurrently, and fails on the first error.
 async fn query_all(
     reads: PresenceReads,
-    looks: QueriesByPartition,
+    queries: QueriesByPartition,
 ) -> Result<BTreeMap<PartitionId, PartitionResponse>, StatusError> {
     let reads = &reads;
-    let ask = |(partition, look)| async move { Ok((partition, reads.query(partition, look).await?)) };
-    Ok(try_join_all(looks.into_iter().map(ask)).await?.into_iter().collect())
+    let in_flight = queries.into_iter().map(|(partition, query)| async move {
+        let response = reads.query(partition, query).await?;
+        Ok::<_, StatusError>((partition, response))
+    });
+
+    let responses = try_join_all(in_flight).await?;
+    Ok(responses.into_iter().collect())
 }
 
 /// Like [`query_all`], but with one task per partition, for queries that take longer than the network round trip.
 async fn query_all_in_tasks(
     reads: PresenceReads,
-    looks: QueriesByPartition,
+    queries: QueriesByPartition,
 ) -> Result<BTreeMap<PartitionId, PartitionResponse>, StatusError> {
-    let mut asking = JoinSet::new();
-    for (partition, look) in looks {
+    let mut tasks = JoinSet::new();
+    for (partition, query) in queries {
         let reads = reads.clone();
-        asking.spawn(async move { (partition, reads.query(partition, look).await) });
+        tasks.spawn(async move { (partition, reads.query(partition, query).await) });
     }
-    let mut seen = BTreeMap::new();
-    while let Some(ended) = asking.join_next().await {
-        let (partition, answer) = ended.map_err(|_| StatusError::NotReady)?;
-        seen.insert(partition, answer?);
+    let mut responses = BTreeMap::new();
+    while let Some(joined) = tasks.join_next().await {
+        let (partition, response) = joined.map_err(|_| StatusError::NotReady)?;
+        responses.insert(partition, response?);
     }
-    Ok(seen)
+    Ok(responses)
 }
 
 /// Runs the future in a separate task, which is aborted if the caller stops waiting. The caller is then woken only
 /// once, at the end. That matters because the caller may run on its own thread, which is expensive to wake.
 async fn offload<T: Send + 'static>(
-    all: impl Future<Output = Result<T, StatusError>> + Send + 'static,
+    future: impl Future<Output = Result<T, StatusError>> + Send + 'static,
 ) -> Result<T, StatusError> {
-    let mut waiting = JoinSet::new();
-    waiting.spawn(all);
-    waiting.join_next().await.and_then(Result::ok).ok_or(StatusError::NotReady)?
+    // Dropping a `JoinSet` aborts its tasks.
+    let mut task = JoinSet::new();
+    task.spawn(future);
+
+    match task.join_next().await {
+        Some(Ok(result)) => result,
+        Some(Err(_)) | None => Err(StatusError::NotReady),
+    }
 }
 
 /// Merges the partitions' results into the order of the original batch. Each partition's results must be in request
 /// order. Returns `None` if a result is missing.
 fn merge_in_request_order(
     partitions: &[PartitionId],
-    seen: BTreeMap<PartitionId, PartitionResponse>,
+    responses: BTreeMap<PartitionId, PartitionResponse>,
     name_of: impl Fn(NodeId) -> Option<NodeName>,
 ) -> Option<Vec<OnlineStatus>> {
     // A vector indexed by partition number avoids a map lookup for each client id.
-    let mut answers = Vec::new();
-    answers.resize_with(seen.last_key_value().map_or(0, |(last, _)| usize::from(last.0) + 1), || None);
-    for (partition, PartitionResponse { index, result }) in seen {
+    let slot_count = responses.last_key_value().map_or(0, |(highest, _)| usize::from(highest.0) + 1);
+    let mut by_partition = Vec::new();
+    by_partition.resize_with(slot_count, || None);
+    for (partition, PartitionResponse { index, result }) in responses {
         let PartitionQueryResult::Statuses(statuses) = result else { return None };
-        answers[usize::from(partition.0)] = Some((index, statuses.into_iter()));
+        by_partition[usize::from(partition.0)] = Some((index, statuses.into_iter()));
     }
+
+    // `partitions` has one element for each client id of the batch. Each takes the next status of its partition.
     let mut ordered = Vec::with_capacity(partitions.len());
     for partition in partitions {
-        let (index, statuses) = answers.get_mut(usize::from(partition.0))?.as_mut()?;
+        let (index, statuses) = by_partition.get_mut(usize::from(partition.0))?.as_mut()?;
         let status = statuses.next()?;
         ordered.push(OnlineStatus {
             online: status.online,
@@ -220,37 +235,45 @@ impl PresenceQueries for Queries {
         if client_ids.len() > BATCH_IDS_MAX {
             return Err(StatusError::Busy);
         }
-        let count = self.groups.topology().partitions;
-        let partitions: Vec<PartitionId> = client_ids.iter().map(|id| partition_of(id.as_str(), count)).collect();
-        let mut ids = vec![Vec::new(); usize::from(count)];
+
+        // Split the batch into one query for each partition that has any of the ids.
+        let partition_count = self.groups.topology().partitions;
+        let partitions: Vec<_> = client_ids.iter().map(|id| partition_of(id.as_str(), partition_count)).collect();
+        let mut ids_by_partition = vec![Vec::new(); usize::from(partition_count)];
         for (partition, client_id) in partitions.iter().zip(client_ids) {
-            ids.get_mut(usize::from(partition.0)).ok_or(StatusError::NotReady)?.push(client_id);
+            ids_by_partition.get_mut(usize::from(partition.0)).ok_or(StatusError::NotReady)?.push(client_id);
         }
-        let asked = (0..).map(PartitionId).zip(ids).filter(|(_, ids)| !ids.is_empty());
-        let looks = asked.map(|(partition, ids)| (partition, PartitionQuery::Statuses(ids))).collect();
-        let many = partitions.len() >= OFFLOAD_THRESHOLD;
-        let all = query_all(self.reads.clone(), looks);
-        let seen = if many { offload(all).await? } else { all.await? };
+        let queries = (0..)
+            .map(PartitionId)
+            .zip(ids_by_partition)
+            .filter(|(_, ids)| !ids.is_empty())
+            .map(|(partition, ids)| (partition, PartitionQuery::Statuses(ids)))
+            .collect();
+
+        let is_large = partitions.len() >= OFFLOAD_THRESHOLD;
+        let all_queries = query_all(self.reads.clone(), queries);
+        let responses = if is_large { offload(all_queries).await? } else { all_queries.await? };
+
         let topology = self.groups.topology();
-        merge_in_request_order(&partitions, seen, |node| topology.names.get(&node).cloned())
+        merge_in_request_order(&partitions, responses, |node| topology.names.get(&node).cloned())
             .ok_or(StatusError::NoQuorum)
     }
 
     async fn presence(&self, client_id: ClientId) -> Result<PresenceQueryResult, StatusError> {
         self.groups.check_queries_allowed()?;
         let partition = self.groups.partition_of(&client_id);
-        let seen = self.reads.query(partition, PartitionQuery::Client(client_id)).await?;
-        let PartitionQueryResult::Client(client) = seen.result else { return Err(StatusError::NoQuorum) };
-        let client = client.map(|(facts, last_end)| self.to_known_client(facts, last_end));
+        let response = self.reads.query(partition, PartitionQuery::Client(client_id)).await?;
+        let PartitionQueryResult::Client(client) = response.result else { return Err(StatusError::NoQuorum) };
+        let client = client.map(|(summary, last_disconnect)| self.to_known_client(summary, last_disconnect));
         let lease_ms = self.groups.cluster().replica().read().state.granted_lease_ms();
-        Ok(PresenceQueryResult { partition, index: seen.index, lease_ms, client })
+        Ok(PresenceQueryResult { partition, index: response.index, lease_ms, client })
     }
 
     async fn will(&self, client_id: ClientId) -> Result<Option<PendingWill>, StatusError> {
         self.groups.check_queries_allowed()?;
         let partition = self.groups.partition_of(&client_id);
-        let seen = self.reads.query(partition, PartitionQuery::Will(client_id)).await?;
-        let PartitionQueryResult::Will(will) = seen.result else { return Err(StatusError::NoQuorum) };
+        let response = self.reads.query(partition, PartitionQuery::Will(client_id)).await?;
+        let PartitionQueryResult::Will(will) = response.result else { return Err(StatusError::NoQuorum) };
         Ok(will)
     }
 
@@ -266,18 +289,18 @@ impl PresenceQueries for Queries {
     ) -> Result<SearchPage<FoundClient>, StatusError> {
         self.groups.check_queries_allowed()?;
         let mut ranking = Ranking::new(window);
-        let count = self.groups.topology().partitions;
+        let partition_count = self.groups.topology().partitions;
         // One step at a time, so that a search never occupies more than one thread of the cluster.
-        for partition in 0..count {
+        for partition in 0..partition_count {
             let mut after = None;
             loop {
                 let step = PartitionQuery::Search(Box::new((search.clone(), ranking.window().clone())), after);
                 let response = self.reads.query(PartitionId(partition), step).await?;
-                let PartitionQueryResult::Found(found, resume) = response.result else {
+                let PartitionQueryResult::Found(found, resume_after) = response.result else {
                     return Err(StatusError::NoQuorum);
                 };
                 ranking.merge(found);
-                after = resume;
+                after = resume_after;
                 if after.is_none() {
                     break;
                 }
@@ -291,28 +314,31 @@ impl PresenceQueries for Queries {
         &self,
         client_id: ClientId,
         online: bool,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<OnlineStatus, StatusError> {
         self.groups.check_queries_allowed()?;
-        let until = Instant::now() + within;
-        // Register before the first read, so that no later change is missed.
-        let mut waiting = self.waiters.register(&client_id);
-        let _unfiltered = self.groups.feed_demands.unfiltered(self.groups.partition_of(&client_id));
+        let deadline = Instant::now() + timeout;
+
+        // Register before the first read, so that no later change is missed. A filtered feed could omit this client.
+        let mut registration = self.waiters.register(&client_id);
+        let _unfiltered_feed = self.groups.feed_demands.unfiltered(self.groups.partition_of(&client_id));
+
         loop {
-            let is_last = Instant::now() >= until;
-            let answer = self.reader.status(client_id.clone()).await;
-            let again = match &answer {
-                Ok(known) if known.online == online || Instant::now() >= until => return answer,
-                Ok(_) => until,
+            let is_last_attempt = Instant::now() >= deadline;
+            let result = self.reader.status(client_id.clone()).await;
+            let next_read_at = match &result {
+                Ok(status) if status.online == online || Instant::now() >= deadline => return result,
+                Ok(_) => deadline,
+                Err(_) if is_last_attempt => return result,
                 // Retry after the error, because a leader election may finish before the deadline.
-                Err(_) if !is_last => until.min(Instant::now() + UNAVAILABLE_RETRY_DELAY),
-                Err(_) => return answer,
+                Err(_) => deadline.min(Instant::now() + UNAVAILABLE_RETRY_DELAY),
             };
+
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(StatusError::NotReady),
                 // After a wake-up or a timeout, the next read takes a new read point.
-                _ = tokio::time::timeout_at(again, waiting.changed()) => {}
+                _ = tokio::time::timeout_at(next_read_at, registration.changed()) => {}
             }
         }
     }

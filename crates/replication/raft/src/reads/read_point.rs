@@ -64,53 +64,72 @@ impl ReadPoints {
     }
 
     /// Returns one result per query, in order. Only quorum checks that start after this call are used.
-    pub async fn resolve(&self, caller: NodeId, asks: &[ReadPointQuery], within: Duration) -> Vec<ReadPointResult> {
-        let until = Instant::now() + within;
-        join_all(asks.iter().map(|ask| self.resolve_one(caller, *ask, until))).await
+    pub async fn resolve(&self, caller: NodeId, queries: &[ReadPointQuery], timeout: Duration) -> Vec<ReadPointResult> {
+        let deadline = Instant::now() + timeout;
+        join_all(queries.iter().map(|query| self.resolve_one(caller, *query, deadline))).await
     }
 
-    async fn resolve_one(&self, caller: NodeId, ask: ReadPointQuery, until: Instant) -> ReadPointResult {
-        let Some(handle) = self.groups.handle(ask.group) else { return ReadPointResult::Unavailable };
-        let Some(term) = handle.leading_term().filter(|_| handle.is_active()) else {
-            return match handle.leader() {
-                Some(leader) if leader != self.groups.me() => ReadPointResult::Redirect(leader),
-                _ => ReadPointResult::Unavailable,
-            };
-        };
+    async fn resolve_one(&self, caller: NodeId, query: ReadPointQuery, deadline: Instant) -> ReadPointResult {
+        let group = query.group;
         let me = self.groups.me();
+        let Some(handle) = self.groups.handle(group) else { return ReadPointResult::Unavailable };
+
+        // Only an active leader issues read points.
+        let term = match handle.leading_term() {
+            Some(term) if handle.is_active() => term,
+            _ => {
+                return match handle.leader() {
+                    Some(leader) if leader != me => ReadPointResult::Redirect(leader),
+                    _ => ReadPointResult::Unavailable,
+                };
+            }
+        };
+
         // A group whose commits have stalled issues no read points. The cluster group is exempt so that leases are
         // still renewed: a slow disk, or a hung disk on another node, must not disconnect this node's clients.
-        let is_stuck = ask.group != GroupId::CLUSTER && !handle.check_commit_progress();
-        if is_stuck || handle.log.saved_term() != term || ask.saved_term.is_some_and(|saved| saved > term) {
+        if group != GroupId::CLUSTER && !handle.check_commit_progress() {
             return ReadPointResult::Unavailable;
         }
-        let confirmed_caller = ask.saved_term.map(|_| caller);
-        let mutant = if ask.group == GroupId::CLUSTER {
-            Mutant::HeartbeatsWithoutQuorum
-        } else {
-            Mutant::ReadPointsWithoutQuorum
-        };
-        if !handle.forms_quorum_with(confirmed_caller) && !mutant.is_on() {
-            let check = if ask.group.as_inbox_group().is_some() { &self.inbox_check } else { &self.check };
+
+        // If this node or the caller has moved on to a later term, another leader may have been elected.
+        if handle.log.saved_term() != term || query.saved_term.is_some_and(|caller_term| caller_term > term) {
+            return ReadPointResult::Unavailable;
+        }
+
+        // A caller that sent its term has thereby confirmed this leader. If the two are not a quorum, the terms of the
+        // other voters are checked.
+        let confirmed_caller = if query.saved_term.is_some() { Some(caller) } else { None };
+        let skip_quorum =
+            if group == GroupId::CLUSTER { Mutant::HeartbeatsWithoutQuorum } else { Mutant::ReadPointsWithoutQuorum };
+        if !handle.forms_quorum_with(confirmed_caller) && !skip_quorum.is_on() {
+            let check = if group.as_inbox_group().is_some() { &self.inbox_check } else { &self.check };
             let confirmed = [me, confirmed_caller.unwrap_or(me)].into();
-            if !check.confirm(ask.group, term, handle.voter_sets(), confirmed, until).await {
+            if !check.confirm(group, term, handle.voter_sets(), confirmed, deadline).await {
                 return ReadPointResult::Unavailable;
             }
         }
+
         // A leader does not know the commit index of earlier terms until it has applied an entry of its own term.
-        let Some(applied) = self.until_applied_in_term(ask.group, term, until).await else {
+        let Some(applied) = self.until_applied_in_term(group, term, deadline).await else {
             return ReadPointResult::Unavailable;
         };
+
         ReadPointResult::Point { term, index: applied.index.max(handle.outbound.highest_commit_sent()) }
     }
 
-    async fn until_applied_in_term(&self, group: GroupId, term: u64, until: Instant) -> Option<AppliedPosition> {
-        let mut watch = self.groups.watch(group)?;
-        let now = *watch.borrow_and_update();
-        if now.term == term {
-            return Some(now);
+    /// Waits until the local replica has applied an entry of `term`, and returns its position. Returns `None` at the
+    /// deadline, or if the replica has reached a later term.
+    async fn until_applied_in_term(&self, group: GroupId, term: u64, deadline: Instant) -> Option<AppliedPosition> {
+        let mut positions = self.groups.watch(group)?;
+        let current = *positions.borrow_and_update();
+        if current.term == term {
+            return Some(current);
         }
-        let applied = tokio::time::timeout_at(until, watch.wait_for(|p| p.term >= term)).await.ok()?.ok()?;
-        (applied.term == term).then_some(*applied)
+
+        let term_reached = positions.wait_for(|applied| applied.term >= term);
+        match tokio::time::timeout_at(deadline, term_reached).await {
+            Ok(Ok(applied)) if applied.term == term => Some(*applied),
+            _ => None,
+        }
     }
 }

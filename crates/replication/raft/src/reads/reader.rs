@@ -34,6 +34,9 @@ use tracing::{Instrument as _, Span};
 /// The initial capacity for the queries of one partition in a request.
 const PARTITION_BATCH_CAPACITY: usize = 16;
 
+/// The initial capacity for the queries that a lane takes from its queue for one request.
+const REQUEST_CAPACITY: usize = 256;
+
 /// Runs linearizable status queries for this node's gateway and for peers.
 pub(crate) struct Reader {
     inner: Arc<Inner>,
@@ -62,13 +65,17 @@ struct Inner {
     earlier_points: parking_lot::Mutex<BTreeMap<PartitionId, ReadPointResult>>,
 }
 
-/// Forwarded queries have a queue of their own, because their target needs a read point to answer them. If read points
+/// Identifies a lane: the queue of queries for one target node, and the task that sends them one request at a time.
+///
+/// Forwarded queries have a lane of their own, because their target needs a read point to answer them. If read points
 /// waited behind them, the nodes could wait for each other in a cycle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct LaneKey {
     target: NodeId,
     is_forwarded: bool,
 }
+
+type QueriesByPartition = BTreeMap<PartitionId, Vec<PendingStatusQuery>>;
 
 struct PendingStatusQuery {
     partition: PartitionId,
@@ -110,8 +117,10 @@ impl Reader {
         self.inner.groups.readable_replica_of(partition).is_some() && self.read_point(partition).await.is_ok()
     }
 
-    /// Returns a log index at which a read of the partition is linearizable. The local replica has applied that
-    /// index. Requires one, because a peer would choose the partition by the query's client id.
+    /// Returns a log index at which a read of the partition is linearizable, once the local replica has applied it.
+    ///
+    /// Fails if this node has no replica. The query cannot be forwarded, because a peer would derive the partition from
+    /// the placeholder client id.
     pub(crate) async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
         // The client id is arbitrary, because only the query's read point is used.
         let client_id = ClientId::new("-").map_err(|_| StatusError::NotReady)?;
@@ -129,31 +138,42 @@ impl Reader {
     /// message, so that the requests to the leaders start together and contain all of them.
     pub(crate) fn submit(&self, queries: Vec<StatusQuery>, receiver: &Arc<dyn StatusReceiver>) -> Instant {
         let deadline = Instant::now() + self.inner.groups.config().status_deadline;
-        let permits = Arc::clone(&self.capacity).try_acquire_many_owned(queries.len().try_into().unwrap_or(u32::MAX));
-        if let (Ok(_permits), Ok(slot)) = (permits, self.submissions.try_reserve()) {
-            slot.send(Submission { queries, receiver: Arc::clone(receiver), deadline, _permits });
+
+        let query_count = u32::try_from(queries.len()).unwrap_or(u32::MAX);
+        let permits = Arc::clone(&self.capacity).try_acquire_many_owned(query_count);
+        if let (Ok(permits), Ok(slot)) = (permits, self.submissions.try_reserve()) {
+            slot.send(Submission { queries, receiver: Arc::clone(receiver), deadline, _permits: permits });
         } else {
-            receiver.deliver_results(queries.iter().map(|query| (query.ticket, Err(StatusError::Busy))).collect());
+            let rejections = queries.iter().map(|query| (query.ticket, Err(StatusError::Busy))).collect();
+            receiver.deliver_results(rejections);
         }
+
         deadline
     }
 
-    /// Runs a peer's queries on the local replicas. A result is `None` if its client id is, or if the status cannot be
-    /// confirmed in time.
+    /// Runs a peer's queries on the local replicas, and returns the results in the same order. A result is `None` if
+    /// the client id at its position is `None`, or if the status cannot be confirmed in time.
     pub(crate) async fn statuses(&self, client_ids: Vec<Option<ClientId>>) -> Vec<Option<OnlineStatus>> {
         let deadline = Instant::now() + self.inner.groups.config().status_deadline;
-        let receiver = Arc::new(BatchReceiver::new(client_ids.len(), client_ids.iter().flatten().count()));
+        let query_count = client_ids.iter().flatten().count();
+        let receiver = Arc::new(BatchReceiver::new(client_ids.len(), query_count));
         let span = trace::current_span();
-        self.inner.dispatch(client_ids.into_iter().zip(0..).filter_map(|(client_id, ticket)| {
-            client_id.map(|client_id| PendingStatusQuery {
+
+        // The ticket of a query is its position in the request.
+        let queries = client_ids.into_iter().zip(0..).filter_map(|(client_id, ticket)| {
+            let client_id = client_id?;
+            Some(PendingStatusQuery {
                 partition: self.inner.groups.partition_of(&client_id),
                 client_id,
                 deadline,
-                reply: ReplyTarget::Inbox { inbox: receiver.clone(), ticket },
+                reply: ReplyTarget::Batch { receiver: receiver.clone(), ticket },
                 may_forward: false,
                 span: span.clone(),
             })
-        }));
+        });
+        self.inner.dispatch(queries);
+
+        // At the deadline or at shutdown, the results that have arrived so far are returned.
         self.inner.stop.run_until_cancelled(tokio::time::timeout_at(deadline, receiver.until_complete())).await;
         receiver.take_results()
     }
@@ -165,8 +185,8 @@ impl Reader {
         may_forward: bool,
     ) -> Result<OnlineStatus, StatusError> {
         let deadline = Instant::now() + self.inner.groups.config().status_deadline;
-        let (reply, answer) = oneshot::channel();
-        let reply = ReplyTarget::One(reply);
+        let (reply, response) = oneshot::channel();
+        let reply = ReplyTarget::Single(reply);
         self.inner.dispatch([PendingStatusQuery {
             partition,
             client_id,
@@ -175,7 +195,7 @@ impl Reader {
             may_forward,
             span: trace::current_span(),
         }]);
-        match tokio::time::timeout_at(deadline, answer).await {
+        match tokio::time::timeout_at(deadline, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(StatusError::NotReady),
             Err(_) => Err(StatusError::NoQuorum),
@@ -191,7 +211,7 @@ impl Inner {
                 partition: partition_of(client_id.as_str(), partitions),
                 client_id,
                 deadline,
-                reply: ReplyTarget::Inbox { inbox: Arc::clone(&receiver), ticket },
+                reply: ReplyTarget::Batch { receiver: Arc::clone(&receiver), ticket },
                 may_forward: true,
                 span,
             }));
@@ -200,20 +220,27 @@ impl Inner {
 
     /// Adds each query to the queue of its partition's leader, which is looked up once per partition.
     fn dispatch(self: &Arc<Self>, queries: impl IntoIterator<Item = PendingStatusQuery>) {
-        let (now, mut lanes, mut leaderless) = (Instant::now(), BTreeMap::new(), Vec::new());
+        let now = Instant::now();
+        let mut lane_by_partition = BTreeMap::new();
+        let mut leaderless = Vec::new();
+
         for query in queries {
             if now >= query.deadline {
                 query.reply.send(Err(StatusError::NoQuorum));
                 continue;
             }
-            let Some(lane) = lanes.entry(query.partition).or_insert_with(|| self.lane_of(query.partition)) else {
+
+            let lane = lane_by_partition.entry(query.partition).or_insert_with(|| self.lane_of(query.partition));
+            let Some(lane) = lane else {
                 leaderless.push(query);
                 continue;
             };
-            if let Err(refused) = lane.try_send(query) {
-                refused.into_inner().reply.send(Err(StatusError::Busy));
+
+            if let Err(rejected) = lane.try_send(query) {
+                rejected.into_inner().reply.send(Err(StatusError::Busy));
             }
         }
+
         self.retry_later(leaderless);
     }
 
@@ -225,6 +252,7 @@ impl Inner {
         Some(lane.unwrap_or_else(|| self.open_lane(key)))
     }
 
+    /// Creates the lane and starts its task, unless another thread has just done so.
     fn open_lane(self: &Arc<Self>, key: LaneKey) -> mpsc::Sender<PendingStatusQuery> {
         let mut lanes = self.lanes.write();
         lanes
@@ -237,235 +265,308 @@ impl Inner {
             .clone()
     }
 
+    /// Sends the queries of one lane until the node stops. One request is in flight at a time.
     async fn run_lane(self: Arc<Self>, key: LaneKey, mut queue: mpsc::Receiver<PendingStatusQuery>) {
-        let mut waiting = Vec::with_capacity(256);
+        let mut batch = Vec::with_capacity(REQUEST_CAPACITY);
         let mut stopped = WhenWoken::new(self.stop.cancelled());
+
         loop {
             tokio::select! {
                 biased;
                 () = &mut stopped => return,
-                n = queue.recv_many(&mut waiting, QUERIES_PER_REQUEST_MAX) => if n == 0 { return },
+                received = queue.recv_many(&mut batch, QUERIES_PER_REQUEST_MAX) => if received == 0 { return },
             }
+
+            // Pacing may delay the request. The queries that arrive meanwhile join it.
             self.pacing.begin_request().await;
-            while waiting.len() < QUERIES_PER_REQUEST_MAX
-                && let Ok(more) = queue.try_recv()
+            while batch.len() < QUERIES_PER_REQUEST_MAX
+                && let Ok(query) = queue.try_recv()
             {
-                waiting.push(more);
+                batch.push(query);
             }
+
             if key.is_forwarded {
-                self.forward_queries(key.target, waiting.split_off(0)).await;
+                self.forward_queries(key.target, batch.split_off(0)).await;
             } else {
-                let mut by_partition: BTreeMap<PartitionId, Vec<PendingStatusQuery>> = BTreeMap::new();
-                let capacity = waiting.len().min(PARTITION_BATCH_CAPACITY);
-                for query in waiting.drain(..) {
-                    by_partition.entry(query.partition).or_insert_with(|| Vec::with_capacity(capacity)).push(query);
-                }
-                // The replica may have moved while the queries waited.
-                by_partition
-                    .extract_if(.., |partition, _| self.groups.readable_replica_of(*partition).is_none())
-                    .for_each(|(_, queries)| self.dispatch(queries));
+                let mut by_partition = group_by_partition(&mut batch);
+                self.redispatch_without_replica(&mut by_partition);
                 self.query_local_replicas(key.target, by_partition).await;
             }
             self.pacing.finish_request();
         }
     }
 
+    /// A replica may move to another node while its queries wait. Removes those queries and dispatches them again.
+    fn redispatch_without_replica(self: &Arc<Self>, by_partition: &mut QueriesByPartition) {
+        let moved = by_partition.extract_if(.., |partition, _| self.groups.readable_replica_of(*partition).is_none());
+        for (_, queries) in moved {
+            self.dispatch(queries);
+        }
+    }
+
     /// Serves queries for partitions with a local replica: gets read points from the leader, then reads the replicas.
-    async fn query_local_replicas(
-        self: &Arc<Self>,
-        target: NodeId,
-        questions: BTreeMap<PartitionId, Vec<PendingStatusQuery>>,
-    ) {
-        if questions.is_empty() {
+    async fn query_local_replicas(self: &Arc<Self>, leader: NodeId, by_partition: QueriesByPartition) {
+        if by_partition.is_empty() {
             return;
         }
+
         if Mutant::LocalReads.is_on() {
             let mut outbox = Outbox::default();
-            return questions.into_iter().for_each(|(partition, q)| self.read_at(partition, 0, q, &mut outbox));
+            for (partition, queries) in by_partition {
+                self.read_at(partition, 0, queries, &mut outbox);
+            }
+            return;
         }
-        let asks: Vec<ReadPointQuery> = questions
-            .keys()
-            .map(|partition| {
-                let group = GroupId::partition(*partition);
-                // Read the local Raft term only after the queries have arrived, because the leader uses it as proof
-                // that it was still the leader then.
-                ReadPointQuery { group, saved_term: self.groups.handle(group).map(|h| h.log.saved_term()) }
-            })
-            .collect();
-        let served = questions.values().map(Vec::len).sum();
-        self.metrics.record_read_points(asks.len(), served);
-        let span = trace::batch_span(questions.values().flatten().map(|query| &query.span), |first| {
-            let groups = asks.len();
-            tracing::info_span!(target: trace::TRACE, parent: first, "read point", groups, questions = served, leader = %target)
+
+        let requests: Vec<_> = by_partition.keys().map(|partition| self.read_point_query(*partition)).collect();
+        let query_count = by_partition.values().map(Vec::len).sum();
+        self.metrics.record_read_points(requests.len(), query_count);
+        let span = trace::batch_span(by_partition.values().flatten().map(|query| &query.span), |first| {
+            let groups = requests.len();
+            tracing::info_span!(target: trace::TRACE, parent: first, "read point", groups, questions = query_count, leader = %leader)
         });
-        let answers = if target == self.groups.me() {
-            self.points.resolve(target, &asks, READ_ATTEMPT_TIMEOUT).instrument(span).await
+
+        let read_points = if leader == self.groups.me() {
+            self.points.resolve(leader, &requests, READ_ATTEMPT_TIMEOUT).instrument(span).await
         } else {
-            let request = Bytes::from(wire::read_point_request(&asks).encode_to_vec());
-            let asking = self.groups.mesh().call(target, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT);
-            match asking.instrument(span).await {
-                Ok(bytes) => ReadPointReply::decode(bytes)
-                    .map(|reply| wire::read_point_results(&asks, &reply))
-                    .unwrap_or_else(|_| vec![ReadPointResult::Unavailable; asks.len()]),
-                Err(_) => vec![ReadPointResult::Unavailable; asks.len()],
-            }
+            self.request_read_points(leader, &requests, span).await
         };
+
         let mut outbox = Outbox::default();
-        for ((partition, questions), answer) in questions.into_iter().zip(answers) {
-            let answer = self.mutant_reuse_point(partition, answer);
-            match answer {
-                ReadPointResult::Point { index, .. } => self.read_at(partition, index, questions, &mut outbox),
-                ReadPointResult::Redirect(_) | ReadPointResult::Unavailable => self.retry_later(questions),
+        for ((partition, queries), read_point) in by_partition.into_iter().zip(read_points) {
+            match self.mutant_reuse_point(partition, read_point) {
+                ReadPointResult::Point { index, .. } => self.read_at(partition, index, queries, &mut outbox),
+                ReadPointResult::Redirect(_) | ReadPointResult::Unavailable => self.retry_later(queries),
             }
         }
+    }
+
+    /// Builds the request for a partition's read point, with this node's Raft term. Call it only after the queries have
+    /// arrived, because the leader uses the term as proof that it was still the leader then.
+    fn read_point_query(&self, partition: PartitionId) -> ReadPointQuery {
+        let group = GroupId::partition(partition);
+        let saved_term = self.groups.handle(group).map(|handle| handle.log.saved_term());
+        ReadPointQuery { group, saved_term }
+    }
+
+    /// Requests read points from another node. If the call fails, all of them are unavailable.
+    async fn request_read_points(
+        &self,
+        leader: NodeId,
+        requests: &[ReadPointQuery],
+        span: Span,
+    ) -> Vec<ReadPointResult> {
+        let encoded = Bytes::from(wire::read_point_request(requests).encode_to_vec());
+        let call = self.groups.mesh().call(leader, Kind::ReadPoint as u32, 0, 0, encoded, READ_ATTEMPT_TIMEOUT);
+
+        if let Ok(bytes) = call.instrument(span).await
+            && let Ok(reply) = ReadPointReply::decode(bytes)
+        {
+            return wire::read_point_results(requests, &reply);
+        }
+
+        vec![ReadPointResult::Unavailable; requests.len()]
     }
 
     /// If a test has injected the bug [`Mutant::ReadPointReused`], replaces a failed result with an earlier read point.
-    fn mutant_reuse_point(&self, partition: PartitionId, answer: ReadPointResult) -> ReadPointResult {
+    fn mutant_reuse_point(&self, partition: PartitionId, result: ReadPointResult) -> ReadPointResult {
         if !Mutant::ReadPointReused.is_on() {
-            return answer;
+            return result;
         }
         let mut earlier = self.earlier_points.lock();
-        if matches!(answer, ReadPointResult::Point { .. }) {
-            earlier.insert(partition, answer);
+        if matches!(result, ReadPointResult::Point { .. }) {
+            earlier.insert(partition, result);
         }
-        earlier.get(&partition).copied().unwrap_or(answer)
+        earlier.get(&partition).copied().unwrap_or(result)
     }
 
+    /// Responds to the queries once the local replica has applied `read_index`. If the replica lags, a separate task
+    /// waits for it, so that the lane can send its next request.
     fn read_at(
         self: &Arc<Self>,
         partition: PartitionId,
-        index: u64,
-        questions: Vec<PendingStatusQuery>,
+        read_index: u64,
+        queries: Vec<PendingStatusQuery>,
         outbox: &mut Outbox,
     ) {
-        let Some(hosted) = self.groups.readable_replica_of(partition) else { return self.retry_later(questions) };
-        if hosted.replica().position().index >= index {
-            self.respond_to_all(partition, &hosted, questions, outbox);
+        let Some(hosted) = self.groups.readable_replica_of(partition) else {
+            self.retry_later(queries);
+            return;
+        };
+
+        if hosted.replica().position().index >= read_index {
+            self.respond_to_all(partition, &hosted, queries, outbox);
             return;
         }
-        let Some(until) = questions.iter().map(|q| q.deadline).max() else { return };
-        let mut watch = hosted.replica().watch();
+
+        let Some(last_deadline) = queries.iter().map(|query| query.deadline).max() else { return };
+        let mut positions = hosted.replica().watch();
         let inner = Arc::clone(self);
         self.tasks.spawn(async move {
-            let reached = tokio::time::timeout_at(until, watch.wait_for(|p| p.index >= index)).await;
+            let caught_up = positions.wait_for(|applied| applied.index >= read_index);
+            let reached = tokio::time::timeout_at(last_deadline, caught_up).await;
+
             if matches!(reached, Ok(Ok(_))) {
-                inner.respond_to_all(partition, &hosted, questions, &mut Outbox::default());
+                inner.respond_to_all(partition, &hosted, queries, &mut Outbox::default());
             } else {
-                for query in questions {
+                for query in queries {
                     query.reply.send(Err(StatusError::NoQuorum));
                 }
             }
         });
     }
 
+    /// Responds to the queries from the replica's current state, which must include their read point.
     fn respond_to_all(
         self: &Arc<Self>,
         partition: PartitionId,
         hosted: &HostedPartition,
-        questions: Vec<PendingStatusQuery>,
+        queries: Vec<PendingStatusQuery>,
         outbox: &mut Outbox,
     ) {
         let applied = hosted.replica().read();
+        let presence = &applied.state.presence;
         let index = applied.index();
         let topology = self.groups.topology();
-        let (mut doubted, mut displaced) = (Vec::new(), Vec::new());
-        for query in questions {
-            let status = applied.state.presence.status(query.client_id.as_str());
-            if status.node.is_some_and(|node| self.groups.liveness().is_suspected_in(node, &applied.state.presence)) {
-                doubted.push(query);
+        let mut on_suspected_nodes = Vec::new();
+        let mut awaiting_owners = Vec::new();
+
+        for query in queries {
+            let status = presence.status(query.client_id.as_str());
+
+            // The client's node may have failed without being fenced yet. Retry until it responds or is fenced.
+            if let Some(node) = status.node
+                && self.groups.liveness().is_suspected_in(node, presence)
+            {
+                on_suspected_nodes.push(query);
                 continue;
             }
-            let node = status.node.and_then(|n| topology.names.get(&n).cloned());
-            let answer = OnlineStatus { online: status.online, partition, index, epoch: status.epoch, node };
+
+            let node = status.node.and_then(|node| topology.names.get(&node).cloned());
+            let response = OnlineStatus { online: status.online, partition, index, epoch: status.epoch, node };
+
+            // After a takeover or kick, the previous owner may still serve the client. It must confirm the end of its
+            // claim before the client is reported as offline.
             if !status.online {
-                let held = self.unconfirmed_displaced(partition, &applied.state.presence, &query.client_id);
-                if !held.is_empty() && !Mutant::FormerOwnerNotChecked.is_on() {
-                    displaced.push((query, held, answer));
+                let claims = self.unconfirmed_displaced(partition, presence, &query.client_id);
+                if !claims.is_empty() && !Mutant::FormerOwnerNotChecked.is_on() {
+                    awaiting_owners.push((query, claims, response));
                     continue;
                 }
             }
-            outbox.push(query.reply, Ok(answer));
+
+            outbox.push(query.reply, Ok(response));
         }
         drop(applied);
-        self.retry_later(doubted);
-        for (query, held, answer) in displaced {
+
+        self.retry_later(on_suspected_nodes);
+        for (query, claims, response) in awaiting_owners {
             let inner = Arc::clone(self);
             self.tasks.spawn(async move {
-                match displaced::confirm_with_owners(&inner.groups, partition, &held).await {
-                    true => query.reply.send(Ok(answer)),
-                    false => inner.retry_later(vec![query]),
+                if displaced::confirm_with_owners(&inner.groups, partition, &claims).await {
+                    query.reply.send(Ok(response));
+                } else {
+                    inner.retry_later(vec![query]);
                 }
             });
         }
     }
 
+    /// Returns the client's claims that a takeover or kick ended, and whose owners have not confirmed that yet.
     fn unconfirmed_displaced(
         &self,
         partition: PartitionId,
         state: &PartitionState,
         client_id: &ClientId,
     ) -> Vec<DisplacedClaim> {
-        let held = state.revoked_claims(client_id.as_str());
-        let unheard = held.filter(|claim| !self.groups.confirmed_claim_ends().is_confirmed(partition, claim.epoch));
-        unheard.map(|claim| (client_id.clone(), claim)).collect()
+        state
+            .revoked_claims(client_id.as_str())
+            .filter(|claim| !self.groups.confirmed_claim_ends().is_confirmed(partition, claim.epoch))
+            .map(|claim| (client_id.clone(), claim))
+            .collect()
     }
 
     /// Forwards queries for partitions without a local replica to a node that has one. That node gets its own read
     /// point.
-    async fn forward_queries(self: &Arc<Self>, target: NodeId, mut questions: Vec<PendingStatusQuery>) {
-        for query in questions.extract_if(.., |query| !query.may_forward) {
+    async fn forward_queries(self: &Arc<Self>, target: NodeId, mut queries: Vec<PendingStatusQuery>) {
+        for query in queries.extract_if(.., |query| !query.may_forward) {
             query.reply.send(Err(StatusError::NoQuorum));
         }
-        if questions.is_empty() {
+        if queries.is_empty() {
             return;
         }
-        let client_ids = questions.iter().map(|q| q.client_id.as_str().to_owned()).collect();
-        let request = Bytes::from(StatusRequest { client_ids }.encode_to_vec());
-        let span = trace::batch_span(questions.iter().map(|query| &query.span), |first| {
-            let asked = questions.len();
-            tracing::info_span!(target: trace::TRACE, parent: first, "forward to a node with a replica", questions = asked, node = %target)
-        });
-        let asking = self.groups.mesh().call(target, Kind::Status as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT);
-        let reply = asking.instrument(span).await;
-        let reply = reply.ok().and_then(|bytes| StatusReply::decode(bytes).ok());
-        let Some(reply) = reply.filter(|r| r.answers.len() == questions.len()) else {
-            for query in &questions {
+
+        // After a failure, the leader hint is cleared so that the retry can choose another node.
+        let Some(reply) = self.request_statuses(target, &queries).await else {
+            for query in &queries {
                 self.groups.set_leader_hint(GroupId::partition(query.partition), None);
             }
-            return self.retry_later(questions);
+            self.retry_later(queries);
+            return;
         };
-        let (mut unanswered, mut outbox) = (Vec::new(), Outbox::default());
-        for (query, answer) in questions.into_iter().zip(reply.answers) {
-            let Some(known) = answer.known else {
-                self.groups.set_leader_hint(GroupId::partition(query.partition), None);
+
+        let mut unanswered = Vec::new();
+        let mut outbox = Outbox::default();
+        for (query, answer) in queries.into_iter().zip(reply.answers) {
+            let group = GroupId::partition(query.partition);
+            let Some(status) = answer.known else {
+                self.groups.set_leader_hint(group, None);
                 unanswered.push(query);
                 continue;
             };
-            self.groups.set_leader_hint(GroupId::partition(query.partition), Some(target));
-            outbox.push(
-                query.reply,
-                Ok(OnlineStatus {
-                    online: known.online,
-                    partition: query.partition,
-                    index: LogIndex(known.index),
-                    epoch: known.epoch.map(rollcall_types::Epoch),
-                    node: known.node.and_then(|n| self.groups.name_of(NodeId(n))),
-                }),
-            );
+
+            self.groups.set_leader_hint(group, Some(target));
+            let response = OnlineStatus {
+                online: status.online,
+                partition: query.partition,
+                index: LogIndex(status.index),
+                epoch: status.epoch.map(rollcall_types::Epoch),
+                node: status.node.and_then(|node| self.groups.name_of(NodeId(node))),
+            };
+            outbox.push(query.reply, Ok(response));
         }
+
         self.retry_later(unanswered);
     }
 
+    /// Sends the queries to `target`. Returns `None` if the call fails, or if the reply lacks an answer for each query.
+    async fn request_statuses(&self, target: NodeId, queries: &[PendingStatusQuery]) -> Option<StatusReply> {
+        let client_ids = queries.iter().map(|query| query.client_id.as_str().to_owned()).collect();
+        let request = Bytes::from(StatusRequest { client_ids }.encode_to_vec());
+        let span = trace::batch_span(queries.iter().map(|query| &query.span), |first| {
+            let query_count = queries.len();
+            tracing::info_span!(target: trace::TRACE, parent: first, "forward to a node with a replica", questions = query_count, node = %target)
+        });
+
+        let call = self.groups.mesh().call(target, Kind::Status as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT);
+        let bytes = call.instrument(span).await.ok()?;
+
+        let reply = StatusReply::decode(bytes).ok()?;
+        if reply.answers.len() != queries.len() {
+            return None;
+        }
+        Some(reply)
+    }
+
     /// Retries the queries in a new request, after a delay.
-    fn retry_later(self: &Arc<Self>, questions: Vec<PendingStatusQuery>) {
-        if questions.is_empty() {
+    fn retry_later(self: &Arc<Self>, queries: Vec<PendingStatusQuery>) {
+        if queries.is_empty() {
             return;
         }
         let inner = Arc::clone(self);
         self.tasks.spawn(async move {
             tokio::time::sleep(RETRY_DELAY).await;
-            inner.dispatch(questions);
+            inner.dispatch(queries);
         });
     }
+}
+
+/// Moves the queries out of `batch`, which keeps its allocation for the next request.
+fn group_by_partition(batch: &mut Vec<PendingStatusQuery>) -> QueriesByPartition {
+    let mut by_partition = QueriesByPartition::new();
+    let capacity = batch.len().min(PARTITION_BATCH_CAPACITY);
+    for query in batch.drain(..) {
+        by_partition.entry(query.partition).or_insert_with(|| Vec::with_capacity(capacity)).push(query);
+    }
+    by_partition
 }

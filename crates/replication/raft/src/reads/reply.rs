@@ -10,19 +10,19 @@ type StatusQueryResult = Result<OnlineStatus, StatusError>;
 /// The recipient of one status query's result.
 pub(crate) enum ReplyTarget {
     /// A caller that waits for this query only.
-    One(oneshot::Sender<StatusQueryResult>),
+    Single(oneshot::Sender<StatusQueryResult>),
     /// A caller with many queries in flight.
-    Inbox { inbox: Arc<dyn StatusReceiver>, ticket: u64 },
+    Batch { receiver: Arc<dyn StatusReceiver>, ticket: u64 },
 }
 
 impl ReplyTarget {
     /// Sends the result immediately. The result is discarded if the caller is no longer waiting.
-    pub(crate) fn send(self, answer: StatusQueryResult) {
+    pub(crate) fn send(self, result: StatusQueryResult) {
         match self {
-            ReplyTarget::One(waiter) => {
-                let _ = waiter.send(answer);
+            ReplyTarget::Single(waiter) => {
+                let _ = waiter.send(result);
             }
-            ReplyTarget::Inbox { inbox, ticket } => inbox.deliver_results(vec![(ticket, answer)]),
+            ReplyTarget::Batch { receiver, ticket } => receiver.deliver_results(vec![(ticket, result)]),
         }
     }
 }
@@ -30,22 +30,22 @@ impl ReplyTarget {
 /// Collects results, and sends one batch to each receiver when dropped.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    messages: Vec<ResultBatch>,
+    batches: Vec<ResultBatch>,
 }
 
 struct ResultBatch {
-    inbox: Arc<dyn StatusReceiver>,
+    receiver: Arc<dyn StatusReceiver>,
     results: Vec<(u64, StatusQueryResult)>,
 }
 
 impl Outbox {
-    pub(crate) fn push(&mut self, reply: ReplyTarget, answer: StatusQueryResult) {
+    pub(crate) fn push(&mut self, reply: ReplyTarget, result: StatusQueryResult) {
         match reply {
-            ReplyTarget::One(_) => reply.send(answer),
-            ReplyTarget::Inbox { inbox, ticket } => {
-                match self.messages.iter_mut().find(|message| Arc::ptr_eq(&message.inbox, &inbox)) {
-                    Some(message) => message.results.push((ticket, answer)),
-                    None => self.messages.push(ResultBatch { inbox, results: vec![(ticket, answer)] }),
+            ReplyTarget::Single(_) => reply.send(result),
+            ReplyTarget::Batch { receiver, ticket } => {
+                match self.batches.iter_mut().find(|batch| Arc::ptr_eq(&batch.receiver, &receiver)) {
+                    Some(batch) => batch.results.push((ticket, result)),
+                    None => self.batches.push(ResultBatch { receiver, results: vec![(ticket, result)] }),
                 }
             }
         }
@@ -54,8 +54,8 @@ impl Outbox {
 
 impl Drop for Outbox {
     fn drop(&mut self) {
-        for message in self.messages.drain(..) {
-            message.inbox.deliver_results(message.results);
+        for batch in self.batches.drain(..) {
+            batch.receiver.deliver_results(batch.results);
         }
     }
 }
@@ -85,21 +85,25 @@ impl BatchReceiver {
         }
     }
 
-    /// Later results are discarded.
+    /// Returns the results that have arrived so far. Results that arrive afterwards are discarded.
     pub(crate) fn take_results(&self) -> Vec<Option<OnlineStatus>> {
         std::mem::take(&mut self.state.lock().results)
     }
 }
 
 impl StatusReceiver for BatchReceiver {
-    fn deliver_results(&self, answers: Vec<(u64, StatusQueryResult)>) {
+    fn deliver_results(&self, results: Vec<(u64, StatusQueryResult)>) {
         let mut state = self.state.lock();
-        state.in_flight = state.in_flight.saturating_sub(answers.len());
-        for (ticket, answer) in answers {
-            if let Some(result) = usize::try_from(ticket).ok().and_then(|position| state.results.get_mut(position)) {
-                *result = answer.ok();
+        state.in_flight = state.in_flight.saturating_sub(results.len());
+
+        for (ticket, result) in results {
+            if let Ok(position) = usize::try_from(ticket)
+                && let Some(slot) = state.results.get_mut(position)
+            {
+                *slot = result.ok();
             }
         }
+
         if state.in_flight == 0 {
             self.complete.notify_one();
         }

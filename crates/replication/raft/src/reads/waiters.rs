@@ -41,9 +41,9 @@ fn register(clients: &WatchedClients, client_id: &ClientId) -> WaitRegistration 
     WaitRegistration { client_id: client_id.clone(), clients: Arc::clone(clients), changes }
 }
 
-/// Wakes the waiters of every client for which `concerned` returns true.
-fn wake(clients: &WatchedClients, concerned: impl Fn(&ClientId) -> bool) {
-    for (_, changes) in clients.lock().iter().filter(|(client_id, _)| concerned(client_id)) {
+/// Wakes the waiters of every client for which `is_affected` returns true.
+fn wake(clients: &WatchedClients, is_affected: impl Fn(&ClientId) -> bool) {
+    for (_, changes) in clients.lock().iter().filter(|(client_id, _)| is_affected(client_id)) {
         changes.send_replace(());
     }
 }
@@ -60,8 +60,11 @@ impl WaitRegistration {
 
 impl Drop for WaitRegistration {
     fn drop(&mut self) {
+        // This registration still counts as a receiver, so a count of one means that it is the client's last waiter.
         let mut clients = self.clients.lock();
-        if clients.get(&self.client_id).is_some_and(|changes| changes.receiver_count() <= 1) {
+        if let Some(changes) = clients.get(&self.client_id)
+            && changes.receiver_count() <= 1
+        {
             clients.remove(&self.client_id);
         }
     }
@@ -73,11 +76,10 @@ impl FeedSink for Waiters {
         if clients.is_empty() {
             return;
         }
-        for entry in entries
-            .iter()
-            .filter(|entry| matches!(entry.transition, Transition::Connected | Transition::Disconnected(_)))
-        {
-            if let Some(changes) = clients.get(&entry.client_id) {
+
+        for entry in entries {
+            let changes_status = matches!(entry.transition, Transition::Connected | Transition::Disconnected(_));
+            if changes_status && let Some(changes) = clients.get(&entry.client_id) {
                 changes.send_replace(());
             }
         }
@@ -88,7 +90,8 @@ impl FeedSink for Waiters {
     }
 
     fn on_skipped(&self, partition: PartitionId, through: FeedPosition, _: Option<Epoch>) {
-        // This avoids a scan of the queries that wait on other partitions.
+        // A filtered read skips entries, which a query that has just begun to wait may need. Such a query demands the
+        // unfiltered feed. Without that demand no query waits on this partition, and the scan of all waiters is saved.
         if self.groups.feed_demands.watch(partition).is_some_and(|demand| demand.borrow().is_unfiltered()) {
             self.on_gap(partition, through);
         }

@@ -4,32 +4,33 @@ use crate::reads::read_point::{ReadPointQuery, ReadPointResult};
 use rollcall_proto::{ReadPoint, ReadPointAnswer, ReadPointAsk, ReadPointReply, ReadPointRequest, read_point_answer};
 use rollcall_types::{GroupId, NodeId};
 
-pub(crate) fn read_point_request(asks: &[ReadPointQuery]) -> ReadPointRequest {
-    let asks = asks
-        .iter()
-        .map(|ask| ReadPointAsk {
-            group: ask.group.0,
-            saved_term: ask.saved_term.unwrap_or(0),
-            voter: ask.saved_term.is_some(),
-        })
-        .collect();
-    ReadPointRequest { asks }
+pub(crate) fn read_point_request(queries: &[ReadPointQuery]) -> ReadPointRequest {
+    // On the wire, `voter` indicates whether `saved_term` is set.
+    let to_wire = |query: &ReadPointQuery| ReadPointAsk {
+        group: query.group.0,
+        saved_term: query.saved_term.unwrap_or(0),
+        voter: query.saved_term.is_some(),
+    };
+    ReadPointRequest { asks: queries.iter().map(to_wire).collect() }
 }
 
 pub(crate) fn read_point_queries(request: &ReadPointRequest) -> Vec<ReadPointQuery> {
     request
         .asks
         .iter()
-        .map(|ask| ReadPointQuery { group: GroupId(ask.group), saved_term: ask.voter.then_some(ask.saved_term) })
+        .map(|query| ReadPointQuery {
+            group: GroupId(query.group),
+            saved_term: query.voter.then_some(query.saved_term),
+        })
         .collect()
 }
 
-pub(crate) fn read_point_reply(asks: &[ReadPointQuery], answers: &[ReadPointResult]) -> ReadPointReply {
-    let answers = asks
+pub(crate) fn read_point_reply(queries: &[ReadPointQuery], answers: &[ReadPointResult]) -> ReadPointReply {
+    let answers = queries
         .iter()
         .zip(answers)
-        .map(|(ask, answer)| ReadPointAnswer {
-            group: ask.group.0,
+        .map(|(query, answer)| ReadPointAnswer {
+            group: query.group.0,
             answer: Some(match *answer {
                 ReadPointResult::Point { term, index } => read_point_answer::Answer::Point(ReadPoint { term, index }),
                 ReadPointResult::Redirect(leader) => read_point_answer::Answer::LeaderHint(leader.0),
@@ -41,15 +42,20 @@ pub(crate) fn read_point_reply(asks: &[ReadPointQuery], answers: &[ReadPointResu
 }
 
 /// Returns one result per query, in order. A group that the peer omitted is reported as unavailable.
-pub(crate) fn read_point_results(asks: &[ReadPointQuery], reply: &ReadPointReply) -> Vec<ReadPointResult> {
-    asks.iter()
-        .map(|ask| {
-            let found = reply.answers.iter().find(|a| a.group == ask.group.0).and_then(|a| a.answer.as_ref());
-            match found {
-                Some(read_point_answer::Answer::Point(p)) => ReadPointResult::Point { term: p.term, index: p.index },
-                Some(read_point_answer::Answer::LeaderHint(leader)) => ReadPointResult::Redirect(NodeId(*leader)),
-                Some(read_point_answer::Answer::Unavailable(_)) | None => ReadPointResult::Unavailable,
-            }
-        })
-        .collect()
+pub(crate) fn read_point_results(queries: &[ReadPointQuery], reply: &ReadPointReply) -> Vec<ReadPointResult> {
+    queries.iter().map(|query| result_for(query.group, reply)).collect()
+}
+
+fn result_for(group: GroupId, reply: &ReadPointReply) -> ReadPointResult {
+    let Some(of_group) = reply.answers.iter().find(|answer| answer.group == group.0) else {
+        return ReadPointResult::Unavailable;
+    };
+
+    match &of_group.answer {
+        Some(read_point_answer::Answer::Point(point)) => {
+            ReadPointResult::Point { term: point.term, index: point.index }
+        }
+        Some(read_point_answer::Answer::LeaderHint(leader)) => ReadPointResult::Redirect(NodeId(*leader)),
+        Some(read_point_answer::Answer::Unavailable(_)) | None => ReadPointResult::Unavailable,
+    }
 }

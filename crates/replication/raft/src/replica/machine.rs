@@ -65,7 +65,9 @@ impl RaftStateMachine<TypeConfig> for ReplicaStateMachine {
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
-            if let Some(spools) = self.spools.as_ref().filter(|files| files.buffered_bytes() >= SPOOL_BUFFER_BYTES_MAX)
+
+            if let Some(spools) = &self.spools
+                && spools.buffered_bytes() >= SPOOL_BUFFER_BYTES_MAX
             {
                 let spools = Arc::clone(spools);
                 run_blocking(move || spools.flush()).await??;

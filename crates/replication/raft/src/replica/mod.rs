@@ -167,9 +167,14 @@ impl<S: ReplicatedState> Replica<S> {
     /// Returns the offset of this machine's wall clock from cluster time, in milliseconds, if it differs too much from
     /// the offset in the log. The leader then proposes the new offset.
     pub fn new_real_time_offset(&self) -> Option<i64> {
-        let (clock, now) = (wall_clock(), self.now());
-        let off_ms = clock.0.abs_diff(self.real_now().unix_ms());
-        (off_ms > REAL_TIME_DRIFT_MS_MAX).then(|| clock.0.wrapping_sub(now.0).cast_signed())
+        let wall_time = wall_clock();
+        let cluster_time = self.now();
+        let drift_ms = wall_time.0.abs_diff(self.real_now().unix_ms());
+        if drift_ms <= REAL_TIME_DRIFT_MS_MAX {
+            return None;
+        }
+
+        Some(wall_time.0.wrapping_sub(cluster_time.0).cast_signed())
     }
 
     pub fn position(&self) -> AppliedPosition {
@@ -212,12 +217,14 @@ impl<S: ReplicatedState> Replica<S> {
         growth.bytes += bytes as u64;
     }
 
+    /// Wakes the tasks that wait for an applied index, and records the first entry of each term.
     fn publish_position(&self, last: Option<&LogId>) {
-        if let Some(last) = last {
-            let position = AppliedPosition { index: last.index, term: last.leader_id.term };
-            if self.position.send_replace(position).term != position.term {
-                *self.term_start.lock() = position;
-            }
+        let Some(last) = last else { return };
+
+        let position = AppliedPosition { index: last.index, term: last.leader_id.term };
+        let previous = self.position.send_replace(position);
+        if previous.term != position.term {
+            *self.term_start.lock() = position;
         }
     }
 }

@@ -106,8 +106,10 @@ impl Partition {
 
 impl PartitionEntry {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, PayloadError> {
-        let needed = self.presence.format_version().max(self.retained.format_version().unwrap_or(FORMAT_VERSION));
-        let needed = needed.max(self.identities.as_ref().map_or(FORMAT_VERSION, IdentityCommand::format_version));
+        // The entry is written in the oldest format that can represent all of its parts.
+        let of_retained = self.retained.format_version().unwrap_or(FORMAT_VERSION);
+        let of_identities = self.identities.as_ref().map_or(FORMAT_VERSION, IdentityCommand::format_version);
+        let needed = self.presence.format_version().max(of_retained).max(of_identities);
         if let Some(fleets) = &self.fleets {
             let head = (&self.presence, &self.retained, &self.restore, &self.identities);
             return payload::encode_with_tail_as(needed.max(fleets.format_version()), &head, Some(fleets));
@@ -115,10 +117,12 @@ impl PartitionEntry {
         if needed >= formats::IDENTITIES {
             return payload::encode_as(needed, &(&self.presence, &self.retained, &self.restore, &self.identities));
         }
-        let retained = !self.retained.batches.is_empty();
+
+        // In the older formats, the retained messages and the restore are optional tails.
+        let has_retained = !self.retained.batches.is_empty();
         let of_restore = if self.restore.is_some() { formats::RESTORES } else { FORMAT_VERSION };
         let version = needed.max(of_restore);
-        payload::encode_with_tails(version, &self.presence, (retained, &self.retained), self.restore.as_ref())
+        payload::encode_with_tails(version, &self.presence, (has_retained, &self.retained), self.restore.as_ref())
     }
 }
 

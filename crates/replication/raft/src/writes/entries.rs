@@ -9,7 +9,7 @@ use crate::{
     groups::{
         Groups,
         group::GroupHandle,
-        proposer::{PendingProposal, ProposeResult, Proposer, write},
+        proposer::{PendingProposal, ProposeResult, Proposer, RetainedProposeResult, write},
     },
     metrics::Metrics,
     replica::{
@@ -24,9 +24,12 @@ use rollcall_presence::{MaintenanceStep, PartitionCommand};
 use rollcall_retained::{RetainedCommand, RetainedLimits};
 use rollcall_types::LogIndex;
 use std::sync::Arc;
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument as _;
+use tracing::{Instrument as _, Span};
 
 /// Returns a partition's proposer and the task that writes its log entries, which the caller must run.
 pub(crate) fn new_proposer(
@@ -38,8 +41,8 @@ pub(crate) fn new_proposer(
 ) -> (Proposer, impl Future<Output = ()> + Send + 'static) {
     let (batches, queue) = mpsc::channel(BATCHES_WAITING_MAX);
     let retained_limits = groups.config().retained;
-    let run = EntryWriter { groups, group, replica, retained_limits, metrics };
-    (Proposer { batches }, run.run(stop, queue))
+    let writer = EntryWriter { groups, group, replica, retained_limits, metrics };
+    (Proposer { batches }, writer.run(stop, queue))
 }
 
 struct EntryWriter {
@@ -51,23 +54,33 @@ struct EntryWriter {
 }
 
 impl EntryWriter {
+    /// Turns the queued proposals into log entries until `stop` is cancelled or the queue is closed.
     async fn run(self, stop: CancellationToken, mut queue: mpsc::Receiver<PendingProposal>) {
         let mut in_flight: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
         let mut waiting = Vec::with_capacity(BATCHES_PER_ENTRY_MAX);
+
         loop {
             while !waiting.is_empty() && in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
-                in_flight.extend(self.next_entry(&mut waiting));
+                if self.group.is_leader() {
+                    in_flight.push(self.next_entry(&mut waiting));
+                } else {
+                    self.reject_as_follower(&mut waiting);
+                }
             }
+
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 Some(()) = in_flight.next(), if !in_flight.is_empty() => {
-                    // Proposals that arrived while no further entry was allowed share the next one.
-                    let room = BATCHES_PER_ENTRY_MAX.saturating_sub(waiting.len());
-                    waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+                    // An entry has completed. The proposals that arrived meanwhile share the next one.
+                    while waiting.len() < BATCHES_PER_ENTRY_MAX
+                        && let Ok(proposal) = queue.try_recv()
+                    {
+                        waiting.push(proposal);
+                    }
                 }
-                n = queue.recv_many(&mut waiting, BATCHES_PER_ENTRY_MAX), if waiting.is_empty() => {
-                    if n == 0 {
+                received = queue.recv_many(&mut waiting, BATCHES_PER_ENTRY_MAX), if waiting.is_empty() => {
+                    if received == 0 {
                         return;
                     }
                 }
@@ -75,101 +88,94 @@ impl EntryWriter {
         }
     }
 
-    /// Builds one log entry from as many queued proposals as fit, and returns a future that commits it. If this node is
-    /// not the leader, rejects all queued proposals instead.
-    fn next_entry(&self, waiting: &mut Vec<PendingProposal>) -> Option<BoxFuture<'static, ()>> {
-        if !self.group.is_leader() {
-            let answer = match self.group.leader() {
-                Some(leader) if leader != self.group.me => ProposeResult::Redirect(leader),
-                _ => ProposeResult::Unavailable,
-            };
-            for w in waiting.drain(..) {
-                match w {
-                    PendingProposal::Batch(_, reply, _) | PendingProposal::Maintenance(_, reply) => {
-                        let _ = reply.send(answer.clone());
-                    }
-                    PendingProposal::Retained(_, reply) => {
-                        let _ = reply.send(Err(answer.clone()));
-                    }
+    /// Rejects all waiting proposals, with a redirect if the leader is known.
+    fn reject_as_follower(&self, waiting: &mut Vec<PendingProposal>) {
+        let rejection = match self.group.leader() {
+            Some(leader) if leader != self.group.me => ProposeResult::Redirect(leader),
+            _ => ProposeResult::Unavailable,
+        };
+
+        for proposal in waiting.drain(..) {
+            match proposal {
+                PendingProposal::Batch(_, reply, _) | PendingProposal::Maintenance(_, reply) => {
+                    let _ = reply.send(rejection.clone());
+                }
+                PendingProposal::Retained(_, reply) => {
+                    let _ = reply.send(Err(rejection.clone()));
                 }
             }
-            return None;
         }
+    }
+
+    /// Builds one log entry from as many waiting proposals as fit, and returns a future that commits it.
+    fn next_entry(&self, waiting: &mut Vec<PendingProposal>) -> BoxFuture<'static, ()> {
         // A new wall-clock offset must precede all later operations, so that their times are reported correctly.
-        let real_time = self.replica.new_real_time_offset().map(|ahead_ms| MaintenanceStep::RealTime { ahead_ms });
-        let housekeeping =
-            real_time.into_iter().filter(|step| self.groups.can_write_format(step.format_version())).collect();
-        let mut command = PartitionCommand { at: self.replica.now(), batches: Vec::new(), housekeeping };
+        let mut housekeeping = Vec::new();
+        if let Some(ahead_ms) = self.replica.new_real_time_offset() {
+            let step = MaintenanceStep::RealTime { ahead_ms };
+            if self.groups.can_write_format(step.format_version()) {
+                housekeeping.push(step);
+            }
+        }
+
+        let mut presence = PartitionCommand { at: self.replica.now(), batches: Vec::new(), housekeeping };
         let mut retained = RetainedCommand { limits: self.retained_limits, batches: Vec::new() };
-        let mut batch_replies = Vec::new();
-        let mut retained_replies = Vec::new();
-        let mut other_replies = Vec::new();
-        let fits = count_fitting(waiting);
-        let of_batches = waiting.iter().take(fits).filter_map(|waiting| match waiting {
-            PendingProposal::Batch(_, _, span) => Some(span),
-            PendingProposal::Maintenance(..) | PendingProposal::Retained(..) => None,
-        });
-        let span = trace::batch_span(
-            of_batches,
-            |first| tracing::info_span!(target: trace::TRACE, parent: first, "commit", group = %self.group.id, batches = fits),
-        );
-        for w in waiting.drain(..fits) {
-            match w {
+        let mut replies = EntryReplies::default();
+        let count = count_fitting(waiting);
+        let span = self.commit_span(&waiting[..count]);
+
+        for proposal in waiting.drain(..count) {
+            match proposal {
                 PendingProposal::Batch(batch, reply, _) => {
-                    command.batches.push(batch);
-                    batch_replies.push(reply);
+                    presence.batches.push(batch);
+                    replies.presence.push(reply);
                 }
                 PendingProposal::Maintenance(steps, reply) => {
-                    command.housekeeping.extend(steps);
-                    other_replies.push(reply);
+                    presence.housekeeping.extend(steps);
+                    replies.maintenance.push(reply);
                 }
                 PendingProposal::Retained(batch, reply) => {
                     retained.batches.push(batch);
-                    retained_replies.push(reply);
+                    replies.retained.push(reply);
                 }
             }
         }
-        let entry = PartitionEntry { presence: command, retained, restore: None, identities: None, fleets: None };
+        let entry = PartitionEntry { presence, retained, restore: None, identities: None, fleets: None };
+
         if Mutant::AcknowledgedBeforeCommit.is_on() {
-            self.respond_before_commit(&entry.presence, std::mem::take(&mut batch_replies));
+            self.respond_before_commit(&entry.presence, std::mem::take(&mut replies.presence));
         }
+
         let group = Arc::clone(&self.group);
         let metrics = self.metrics.clone();
-        Some(Box::pin(async move {
-            let begun = Instant::now();
-            let outcomes = commit(&group, &entry).instrument(span).await;
-            metrics.commit_seconds.record(begun.elapsed());
-            match outcomes {
-                Ok(outcomes) => {
-                    for (reply, outcomes) in batch_replies.into_iter().zip(outcomes.presence) {
-                        let _ = reply.send(ProposeResult::Outcomes(outcomes));
-                    }
-                    for (reply, outcomes) in retained_replies.into_iter().zip(outcomes.retained) {
-                        let _ = reply.send(Ok(outcomes));
-                    }
-                    for reply in other_replies {
-                        let _ = reply.send(ProposeResult::Outcomes(Vec::new()));
-                    }
-                }
-                Err(answer) => {
-                    for reply in batch_replies.into_iter().chain(other_replies) {
-                        let _ = reply.send(answer.clone());
-                    }
-                    for reply in retained_replies {
-                        let _ = reply.send(Err(answer.clone()));
-                    }
-                }
+        Box::pin(async move {
+            let started_at = Instant::now();
+            let result = commit(&group, &entry).instrument(span).await;
+            metrics.commit_seconds.record(started_at.elapsed());
+
+            match result {
+                Ok(outcome) => replies.send_outcomes(outcome),
+                Err(failure) => replies.send_failure(&failure),
             }
-        }))
+        })
+    }
+
+    /// Returns a tracing span for the entry of these proposals, if any of them is traced.
+    fn commit_span(&self, proposals: &[PendingProposal]) -> Span {
+        let batch_spans = proposals.iter().filter_map(|proposal| match proposal {
+            PendingProposal::Batch(_, _, span) => Some(span),
+            PendingProposal::Maintenance(..) | PendingProposal::Retained(..) => None,
+        });
+
+        trace::batch_span(batch_spans, |first| {
+            let batches = proposals.len();
+            tracing::info_span!(target: trace::TRACE, parent: first, "commit", group = %self.group.id, batches)
+        })
     }
 
     /// Injects the bug [`Mutant::AcknowledgedBeforeCommit`] for tests: responds before the commit, with outcomes
     /// computed on a clone of the state.
-    fn respond_before_commit(
-        &self,
-        command: &PartitionCommand,
-        replies: Vec<tokio::sync::oneshot::Sender<ProposeResult>>,
-    ) {
+    fn respond_before_commit(&self, command: &PartitionCommand, replies: Vec<oneshot::Sender<ProposeResult>>) {
         let mut state = self.replica.read().state.presence.clone();
         let outcomes = state.apply(LogIndex(state.applied_index().0 + 1), command.clone());
         for (reply, outcomes) in replies.into_iter().zip(outcomes) {
@@ -178,19 +184,57 @@ impl EntryWriter {
     }
 }
 
-/// Returns how many of the queued proposals fit in one log entry. The first one always fits.
+/// The reply channels of the proposals in one log entry. Each list has the order of its batches in the entry.
+#[derive(Default)]
+struct EntryReplies {
+    presence: Vec<oneshot::Sender<ProposeResult>>,
+    retained: Vec<oneshot::Sender<RetainedProposeResult>>,
+    maintenance: Vec<oneshot::Sender<ProposeResult>>,
+}
+
+impl EntryReplies {
+    fn send_outcomes(self, outcome: PartitionOutcome) {
+        for (reply, outcomes) in self.presence.into_iter().zip(outcome.presence) {
+            let _ = reply.send(ProposeResult::Outcomes(outcomes));
+        }
+        for (reply, outcomes) in self.retained.into_iter().zip(outcome.retained) {
+            let _ = reply.send(Ok(outcomes));
+        }
+        for reply in self.maintenance {
+            let _ = reply.send(ProposeResult::Outcomes(Vec::new()));
+        }
+    }
+
+    fn send_failure(self, failure: &ProposeResult) {
+        for reply in self.presence.into_iter().chain(self.maintenance) {
+            let _ = reply.send(failure.clone());
+        }
+        for reply in self.retained {
+            let _ = reply.send(Err(failure.clone()));
+        }
+    }
+}
+
+/// Returns how many of the queued proposals fit in one log entry. Proposals are added until the entry reaches its size
+/// limit, so the first one always fits.
 fn count_fitting(waiting: &[PendingProposal]) -> usize {
+    let mut count = 0;
     let mut bytes = 0;
-    let fits = waiting.iter().take_while(|w| {
-        let begun = bytes < ENTRY_BYTES_MAX;
-        bytes += match w {
+
+    for proposal in waiting {
+        if bytes >= ENTRY_BYTES_MAX {
+            break;
+        }
+
+        count += 1;
+        bytes += match proposal {
             PendingProposal::Batch(batch, ..) => batch.operations.iter().map(operation_bytes).sum(),
             PendingProposal::Retained(batch, _) => batch.operations.iter().map(retained_bytes).sum(),
             PendingProposal::Maintenance(..) => 0,
         };
-        begun
-    });
-    fits.count()
+    }
+
+    count
 }
 
 async fn commit(group: &GroupHandle, entry: &PartitionEntry) -> Result<PartitionOutcome, ProposeResult> {

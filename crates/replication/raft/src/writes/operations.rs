@@ -46,8 +46,13 @@ impl OutstandingOperations {
         self.record_completed(1);
     }
 
-    fn record_completed(&self, n: usize) {
-        if n > 0 && self.count.fetch_sub(n, Ordering::SeqCst) == n {
+    fn record_completed(&self, completed: usize) {
+        if completed == 0 {
+            return;
+        }
+
+        let pending_before = self.count.fetch_sub(completed, Ordering::SeqCst);
+        if pending_before == completed {
             self.idle.notify_waiters();
         }
     }
@@ -73,6 +78,14 @@ pub(crate) enum QueuedOperation {
     Other(Operation, oneshot::Sender<Result<bool, ClaimError>>),
 }
 
+impl QueuedOperation {
+    /// Wraps an operation that the queue itself adds. Its outcome is discarded.
+    fn without_caller(operation: Operation) -> Self {
+        let (reply, _) = oneshot::channel();
+        QueuedOperation::Other(operation, reply)
+    }
+}
+
 /// The queue of presence operations for one partition.
 pub(crate) struct OperationQueue {
     pub(crate) partition: PartitionId,
@@ -89,82 +102,112 @@ impl OperationQueue {
         (sender, self.run(queue))
     }
 
+    /// Sends the queued operations, one batch at a time, until the incarnation ends.
     async fn run(self, mut queue: mpsc::Receiver<QueuedOperation>) {
-        let mut next = 1;
-        let mut last_granted = None;
+        let mut next_number = 1;
+        let mut highest_granted = None;
         let mut must_enable_reports = !Mutant::TakeoverWillNotKept.is_on();
+        // An operation stays in `waiting` until its outcome is known. `received` is only a reusable buffer.
         let mut waiting: VecDeque<QueuedOperation> = VecDeque::new();
         let mut received: Vec<QueuedOperation> = Vec::new();
+
         loop {
-            let room = BATCH_OPERATIONS_MAX.saturating_sub(waiting.len());
+            // Wait if there is nothing to send, then take what else is ready, up to a full batch.
+            let capacity = BATCH_OPERATIONS_MAX.saturating_sub(waiting.len());
             if waiting.is_empty() {
                 tokio::select! {
                     biased;
                     () = self.stop.cancelled() => break,
-                    n = queue.recv_many(&mut received, room) => if n == 0 { break },
+                    count = queue.recv_many(&mut received, capacity) => if count == 0 { break },
                 }
             }
-            while received.len() < room
-                && let Ok(more) = queue.try_recv()
+            while received.len() < capacity
+                && let Ok(queued) = queue.try_recv()
             {
-                received.push(more);
+                received.push(queued);
             }
             waiting.extend(received.drain(..));
+
+            // The incarnation's first operation announces that it reports the takeover wills that it publishes.
             if must_enable_reports {
                 must_enable_reports = false;
                 self.outstanding.add();
-                waiting.push_front(QueuedOperation::Other(
-                    Operation::ReportWill(WillReport::Enable),
-                    oneshot::channel().0,
-                ));
+                waiting.push_front(QueuedOperation::without_caller(Operation::ReportWill(WillReport::Enable)));
             }
+
             let scale_out = self.groups.scale_out();
             let with_history = scale_out.has_filtered_feeds() || scale_out.pattern_routes();
             let operations = next_batch(&waiting, with_history);
             let count = operations.len();
-            let batch = Batch { owner: self.owner, first: OperationNumber(next), operations };
-            let mutant_since = Mutant::RetryUnderNewNumber.is_on().then(tokio::time::Instant::now);
+            let batch = Batch { owner: self.owner, first: OperationNumber(next_number), operations };
+
+            let mutant_started_at = Mutant::RetryUnderNewNumber.is_on().then(tokio::time::Instant::now);
             let outcomes = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
                 outcomes = self.propose_with_retry(&batch).instrument(self.span(&waiting, count)) => outcomes,
             };
-            next += count as u64;
-            if mutant_since.is_some_and(|since| since.elapsed() >= PROPOSE_ATTEMPT_TIMEOUT) {
+            next_number += count as u64;
+
+            // The bug that tests inject: a slow batch is sent again under new numbers.
+            if mutant_started_at.is_some_and(|started_at| started_at.elapsed() >= PROPOSE_ATTEMPT_TIMEOUT) {
                 continue;
             }
-            let mut behind = Vec::new();
-            let granted_before = last_granted;
-            last_granted = outcomes.iter().filter_map(granted_epoch).max().max(granted_before);
-            for (queued, outcome) in waiting.drain(..count).zip(outcomes) {
-                if let Some(release) = complete_operation(queued, outcome, granted_before) {
-                    self.outstanding.add();
-                    behind.push(release);
-                }
-            }
-            // If a claim succeeded after its caller stopped waiting, release it at the start of the next batch.
-            for release in behind.into_iter().rev() {
-                waiting.push_front(release);
-            }
-            self.outstanding.record_completed(count);
+
+            let granted_before = highest_granted;
+            let granted_in_batch = outcomes.iter().filter_map(granted_epoch).max();
+            highest_granted = granted_in_batch.max(granted_before);
+            self.complete_batch(&mut waiting, count, outcomes, granted_before);
         }
+
+        self.reject_remaining(waiting, &mut queue);
+    }
+
+    /// Removes the first `count` operations from `waiting`, and sends their outcomes to the callers.
+    fn complete_batch(
+        &self,
+        waiting: &mut VecDeque<QueuedOperation>,
+        count: usize,
+        outcomes: Vec<Outcome>,
+        granted_before: Option<Epoch>,
+    ) {
+        let mut releases = Vec::new();
+        for (queued, outcome) in waiting.drain(..count).zip(outcomes) {
+            if let Some(release) = complete_operation(queued, outcome, granted_before) {
+                self.outstanding.add();
+                releases.push(release);
+            }
+        }
+
+        // If a claim succeeded after its caller stopped waiting, release it at the start of the next batch.
+        for release in releases.into_iter().rev() {
+            waiting.push_front(release);
+        }
+
+        self.outstanding.record_completed(count);
+    }
+
+    /// Closes the queue and fails all operations that have no outcome yet.
+    fn reject_remaining(&self, waiting: VecDeque<QueuedOperation>, queue: &mut mpsc::Receiver<QueuedOperation>) {
         queue.close();
-        let mut left = waiting.len();
+
+        let mut rejected = waiting.len();
         waiting.into_iter().for_each(reject_not_serving);
         while let Ok(queued) = queue.try_recv() {
-            left += 1;
+            rejected += 1;
             reject_not_serving(queued);
         }
-        self.outstanding.record_completed(left);
+
+        self.outstanding.record_completed(rejected);
     }
 
     /// Returns a tracing span for the batch, if a CONNECT in it is traced.
     fn span(&self, waiting: &VecDeque<QueuedOperation>, count: usize) -> Span {
-        let of_claims = waiting.iter().take(count).filter_map(|queued| match queued {
+        let claim_spans = waiting.iter().take(count).filter_map(|queued| match queued {
             QueuedOperation::Claim(_, _, span, _) => Some(span),
             _ => None,
         });
-        trace::batch_span(of_claims, |first| {
+        trace::batch_span(claim_spans, |first| {
             let partition = self.partition.0;
             tracing::info_span!(target: trace::TRACE, parent: first, "claim", partition, operations = count)
         })
@@ -180,31 +223,33 @@ impl OperationQueue {
                 return vec![Outcome::NotCurrent; batch.operations.len()];
             }
         };
-        let mut target = None;
+
+        let mut redirected_to = None;
         loop {
-            let to = target.take().or_else(|| self.groups.request_target(group));
-            let answer = match to {
+            let target = redirected_to.take().or_else(|| self.groups.request_target(group));
+            let result = match target {
                 None => ProposeResult::Unavailable,
-                Some(to) => self.propose(to, batch, &encoded).await,
+                Some(target) => self.propose(target, batch, &encoded).await,
             };
-            match answer {
+
+            match result {
                 ProposeResult::Outcomes(outcomes) if outcomes.len() == batch.operations.len() => {
-                    self.groups.set_leader_hint(group, to);
+                    self.groups.set_leader_hint(group, target);
                     return outcomes;
                 }
-                ProposeResult::Outcomes(outcomes) => {
+                ProposeResult::Outcomes(mut outcomes) => {
                     // The state machine rejected the rest of the batch because a sequence number was missing or the
                     // incarnation was fenced. Those operations will never be applied.
-                    let mut all = outcomes;
-                    all.resize(batch.operations.len(), Outcome::Refused(Refusal::Fenced));
-                    return all;
+                    outcomes.resize(batch.operations.len(), Outcome::Refused(Refusal::Fenced));
+                    return outcomes;
                 }
                 ProposeResult::Redirect(leader) => {
                     self.groups.set_leader_hint(group, Some(leader));
-                    if to == Some(leader) {
+                    // A redirect to the node that was just tried would otherwise cause a busy loop.
+                    if target == Some(leader) {
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
-                    target = Some(leader);
+                    redirected_to = Some(leader);
                 }
                 ProposeResult::Unavailable => {
                     self.groups.set_leader_hint(group, None);
@@ -214,15 +259,16 @@ impl OperationQueue {
         }
     }
 
-    async fn propose(&self, to: NodeId, batch: &Batch, encoded: &Bytes) -> ProposeResult {
-        if to == self.groups.me() {
+    /// Makes one attempt to commit the batch through `target`, which may be this node.
+    async fn propose(&self, target: NodeId, batch: &Batch, encoded: &Bytes) -> ProposeResult {
+        if target == self.groups.me() {
             let Some(hosted) = self.groups.replica_of(self.partition) else { return ProposeResult::Unavailable };
             let proposed = hosted.proposer.propose(batch.clone());
             return tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, proposed).await.unwrap_or(ProposeResult::Unavailable);
         }
         let request = Bytes::from(ProposeRequest { hops: FORWARD_HOPS_MAX, command: encoded.clone() }.encode_to_vec());
         let group = GroupId::partition(self.partition).0;
-        match self.groups.mesh().call(to, Kind::Propose as u32, group, 0, request, PROPOSE_ATTEMPT_TIMEOUT).await {
+        match self.groups.mesh().call(target, Kind::Propose as u32, group, 0, request, PROPOSE_ATTEMPT_TIMEOUT).await {
             Ok(reply) => decode_propose_reply(&reply),
             Err(_) => ProposeResult::Unavailable,
         }
@@ -230,7 +276,7 @@ impl OperationQueue {
 }
 
 fn decode_propose_reply(reply: &[u8]) -> ProposeResult {
-    match ProposeReply::decode(reply).ok().and_then(|r| r.answer) {
+    match ProposeReply::decode(reply).ok().and_then(|reply| reply.answer) {
         Some(propose_reply::Answer::Outcomes(bytes)) => {
             let outcomes = payload::decode_up_to(COMMAND_FORMAT_VERSION, &bytes);
             outcomes.map_or(ProposeResult::Unavailable, ProposeResult::Outcomes)
@@ -279,6 +325,7 @@ fn next_batch(waiting: &VecDeque<QueuedOperation>, with_history: bool) -> Vec<Op
     operations
 }
 
+/// Returns the epoch that the outcome shows to have been granted to this incarnation, even if it is already revoked.
 fn granted_epoch(outcome: &Outcome) -> Option<Epoch> {
     match outcome {
         Outcome::Claimed { epoch, .. }
@@ -299,45 +346,56 @@ fn complete_operation(
 ) -> Option<QueuedOperation> {
     match queued {
         QueuedOperation::Claim(details, reply, ..) => {
-            let unconfirmed_wills = Vec::new();
-            let result = match outcome {
-                Outcome::Claimed { epoch, displaced } => {
-                    Ok(ClaimGranted { epoch, displaced, session: None, history: None, unconfirmed_wills })
-                }
-                Outcome::SessionClaimed { epoch, displaced, session } => {
-                    Ok(ClaimGranted { epoch, displaced, session: Some(session), history: None, unconfirmed_wills })
-                }
-                Outcome::ClaimedWithHistory { epoch, displaced, session, history } => {
-                    Ok(ClaimGranted { epoch, displaced, session, history: Some(Arc::from(history)), unconfirmed_wills })
-                }
-                Outcome::ClaimedWithWills { epoch, displaced, session, history, wills } => {
-                    let history = history.map(|history| Arc::new(*history));
-                    Ok(ClaimGranted { epoch, displaced, session, history, unconfirmed_wills: wills })
-                }
-                Outcome::ClaimedAndGone | Outcome::Ended { .. } | Outcome::NotCurrent | Outcome::Changed => {
-                    Err(ClaimError::Displaced)
-                }
-                Outcome::Deferred { revoked, .. } if revoked > granted_before => Err(ClaimError::Displaced),
-                Outcome::Deferred { holder, .. } => Err(ClaimError::Deferred(holder)),
-                Outcome::Refused(Refusal::OtherAccount) => Err(ClaimError::OtherAccount),
-                Outcome::Refused(Refusal::Fenced | Refusal::Gap { .. }) => Err(ClaimError::NotServing),
-            };
-            let Err(Ok(ClaimGranted { epoch, .. })) = reply.send(result) else { return None };
+            // A failed send returns the result that no caller received.
+            let undelivered = reply.send(claim_result(outcome, granted_before)).err()?;
+            let epoch = undelivered.ok()?.epoch;
+
             let release =
                 Operation::Release { client_id: details.client_id, epoch, reason: DisconnectReason::ConnectionLost };
-            Some(QueuedOperation::Other(release, oneshot::channel().0))
+            Some(QueuedOperation::without_caller(release))
         }
         QueuedOperation::Other(Operation::Release { .. } | Operation::Kick { .. }, reply) => {
-            let _ = reply.send(Ok(matches!(outcome, Outcome::Ended { .. })));
+            let has_ended = matches!(outcome, Outcome::Ended { .. });
+            let _ = reply.send(Ok(has_ended));
             None
         }
         QueuedOperation::Other(_, reply) => {
-            let _ = reply.send(match outcome {
+            let result = match outcome {
                 Outcome::Refused(_) => Err(ClaimError::NotServing),
                 outcome => Ok(outcome == Outcome::Changed),
-            });
+            };
+            let _ = reply.send(result);
             None
         }
+    }
+}
+
+/// Converts the outcome of a claim to the result for its caller.
+fn claim_result(outcome: Outcome, granted_before: Option<Epoch>) -> Result<ClaimGranted, ClaimError> {
+    let unconfirmed_wills = Vec::new();
+    match outcome {
+        Outcome::Claimed { epoch, displaced } => {
+            Ok(ClaimGranted { epoch, displaced, session: None, history: None, unconfirmed_wills })
+        }
+        Outcome::SessionClaimed { epoch, displaced, session } => {
+            Ok(ClaimGranted { epoch, displaced, session: Some(session), history: None, unconfirmed_wills })
+        }
+        Outcome::ClaimedWithHistory { epoch, displaced, session, history } => {
+            Ok(ClaimGranted { epoch, displaced, session, history: Some(Arc::from(history)), unconfirmed_wills })
+        }
+        Outcome::ClaimedWithWills { epoch, displaced, session, history, wills } => {
+            let history = history.map(|history| Arc::new(*history));
+            Ok(ClaimGranted { epoch, displaced, session, history, unconfirmed_wills: wills })
+        }
+        Outcome::ClaimedAndGone | Outcome::Ended { .. } | Outcome::NotCurrent | Outcome::Changed => {
+            Err(ClaimError::Displaced)
+        }
+        // The response to a retry names this incarnation's last revoked claim on the client id. If that claim is newer
+        // than all of the earlier batches, the first attempt was granted and has been revoked since.
+        Outcome::Deferred { revoked, .. } if revoked > granted_before => Err(ClaimError::Displaced),
+        Outcome::Deferred { holder, .. } => Err(ClaimError::Deferred(holder)),
+        Outcome::Refused(Refusal::OtherAccount) => Err(ClaimError::OtherAccount),
+        Outcome::Refused(Refusal::Fenced | Refusal::Gap { .. }) => Err(ClaimError::NotServing),
     }
 }
 

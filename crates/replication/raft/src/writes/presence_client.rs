@@ -75,31 +75,31 @@ impl PresenceClient {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let outstanding = Arc::new(OutstandingOperations::default());
-        let queues = (0..self.groups.topology().partitions)
-            .map(|p| {
-                let partition = PartitionId(p);
-                let queue = OperationQueue {
-                    partition,
-                    owner,
-                    groups: Arc::clone(&self.groups),
-                    outstanding: Arc::clone(&outstanding),
-                    stop: stop.clone(),
-                };
-                let (sender, run) = queue.open();
-                tasks.spawn(run);
-                sender
-            })
-            .collect();
+
+        let open_queue = |partition| {
+            let queue = OperationQueue {
+                partition,
+                owner,
+                groups: Arc::clone(&self.groups),
+                outstanding: Arc::clone(&outstanding),
+                stop: stop.clone(),
+            };
+            let (sender, task) = queue.open();
+            tasks.spawn(task);
+            sender
+        };
+        let queues = (0..self.groups.topology().partitions).map(PartitionId).map(open_queue).collect();
         tasks.close();
-        let deferred_releases = Mutex::default();
-        self.serving.store(Some(Arc::new(ServingTerm {
+
+        let serving = ServingTerm {
             incarnation: owner.incarnation,
             queues,
             outstanding,
-            deferred_releases,
+            deferred_releases: Mutex::default(),
             stop,
             tasks,
-        })));
+        };
+        self.serving.store(Some(Arc::new(serving)));
     }
 
     /// Stops the incarnation's queues; all queued operations fail. The fence ends the incarnation's claims.
@@ -121,6 +121,7 @@ impl PresenceClient {
         had_any
     }
 
+    /// Keeps a release that found its queue full, for [`Self::retry_releases`].
     fn defer_release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) {
         let Some(serving) = self.serving.load_full() else { return };
         let mut deferred = serving.deferred_releases.lock();
@@ -138,22 +139,30 @@ impl PresenceClient {
         self.stop_serving().await;
     }
 
+    /// Queues a claim and waits for its outcome. If `exempt` is set, a connection on another node defers the claim,
+    /// unless its owner is in that list.
     async fn submit_claim(
         &self,
         details: ClaimDetails,
         exempt: Option<Vec<Owner>>,
     ) -> Result<ClaimGranted, ClaimError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, outcome) = oneshot::channel();
         if claim_bytes(&details) > OPERATION_BYTES_MAX {
             return Err(ClaimError::TooLarge);
         }
+
         let client_id = details.client_id.clone();
         self.enqueue(&client_id, QueuedOperation::Claim(Box::new(details), reply, trace::current_span(), exempt))?;
-        match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
-            Ok(Ok(result)) => result.inspect(|granted| self.notify_displaced(client_id, granted)),
-            Ok(Err(_)) => Err(ClaimError::NotServing),
+
+        match tokio::time::timeout(self.groups.config().claim_deadline, outcome).await {
+            Ok(Ok(result)) => {
+                let granted = result?;
+                self.notify_displaced(client_id, &granted);
+                Ok(granted)
+            }
+            Ok(Err(_queue_stopped)) => Err(ClaimError::NotServing),
             // If the claim is granted later, the queue finds the reply channel closed and releases the claim.
-            Err(_) => Err(ClaimError::Unavailable),
+            Err(_elapsed) => Err(ClaimError::Unavailable),
         }
     }
 
@@ -175,16 +184,21 @@ impl PresenceClient {
 
     /// Queues an operation, and returns a future that resolves with its result or fails at the claim deadline.
     fn submit(&self, client_id: &ClientId, operation: Operation) -> Result<RecordFuture, ClaimError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, outcome) = oneshot::channel();
         self.enqueue(client_id, QueuedOperation::Other(operation, reply))?;
-        let deadline = self.groups.config().claim_deadline;
+        let timeout = self.groups.config().claim_deadline;
         Ok(Box::pin(async move {
-            match tokio::time::timeout(deadline, answer).await {
+            match tokio::time::timeout(timeout, outcome).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(_)) => Err(ClaimError::NotServing),
                 Err(_) => Err(ClaimError::Unavailable),
             }
         }))
+    }
+
+    /// Returns the queues of `incarnation`, or `None` if it is not the one that serves.
+    fn serving_as(&self, incarnation: Incarnation) -> Option<Arc<ServingTerm>> {
+        self.serving.load_full().filter(|serving| serving.incarnation == incarnation)
     }
 
     fn enqueue(&self, client_id: &ClientId, queued: QueuedOperation) -> Result<(), ClaimError> {
@@ -231,12 +245,18 @@ impl PresenceStore for PresenceClient {
     async fn invalidate_location(&self, client_id: ClientId) -> bool {
         let query = self.query(self.groups.partition_of(&client_id), PartitionQuery::Observers(client_id.clone()));
         let Ok(PartitionQueryResult::Observers(observers)) = query.await else { return false };
+        // Without observers, no node assumes an outdated location.
         let Some(observers) = observers else { return true };
-        for claim in observers.revoked.iter().filter(|claim| claim.owner.node == self.groups.me()) {
-            self.groups.connections.claim_ended(&client_id, claim.epoch, ClaimEndReason::Takeover);
+
+        // This node may itself be a former owner, which needs no message.
+        for claim in &observers.revoked {
+            if claim.owner.node == self.groups.me() {
+                self.groups.connections.claim_ended(&client_id, claim.epoch, ClaimEndReason::Takeover);
+            }
         }
+
         match self.revocations.confirm(&client_id, &observers, None) {
-            Some(confirmed) => confirmed.await,
+            Some(confirmation) => confirmation.await,
             None => true,
         }
     }
@@ -249,24 +269,30 @@ impl PresenceStore for PresenceClient {
     }
 
     async fn change_watches(&self, partition: PartitionId, incarnation: Incarnation, change: WatchChange) -> bool {
+        let Some(serving) = self.serving_as(incarnation) else { return false };
+
         let (reply, outcome) = oneshot::channel();
-        let is_queued = self.serving.load_full().is_some_and(|serving| {
-            serving.incarnation == incarnation
-                && serving.enqueue(partition, QueuedOperation::Other(Operation::ChangeWatches(change), reply)).is_ok()
-        });
-        is_queued && outcome.await == Ok(Ok(true))
+        if serving.enqueue(partition, QueuedOperation::Other(Operation::ChangeWatches(change), reply)).is_err() {
+            return false;
+        }
+        // Do not keep the incarnation's queues alive during the wait.
+        drop(serving);
+
+        matches!(outcome.await, Ok(Ok(true)))
     }
 
     async fn report_will(&self, partition: PartitionId, incarnation: Incarnation, report: WillReport) -> bool {
-        let serving = self.serving.load_full().filter(|serving| serving.incarnation == incarnation);
-        let Some(serving) = serving else { return false };
+        let Some(serving) = self.serving_as(incarnation) else { return false };
         let Some(queue) = serving.queues.get(usize::from(partition.0)) else { return false };
-        // Wait for capacity, because a lost report would repeat the will.
+
+        // If the report were dropped, the will would be published again. So wait for capacity instead of failing.
         let Ok(slot) = queue.reserve().await else { return false };
         let (reply, outcome) = oneshot::channel();
         serving.outstanding.add();
         slot.send(QueuedOperation::Other(Operation::ReportWill(report), reply));
-        serving.stop.run_until_cancelled(outcome).await == Some(Ok(Ok(true)))
+
+        let Some(outcome) = serving.stop.run_until_cancelled(outcome).await else { return false };
+        matches!(outcome, Ok(Ok(true)))
     }
 
     async fn reissued_wills(&self, client_id: ClientId, claim: Epoch) -> Option<Vec<ReissuedWill>> {
@@ -280,7 +306,8 @@ impl PresenceStore for PresenceClient {
     fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture {
         let release = Operation::Release { client_id: client_id.clone(), epoch, reason };
         self.submit(&client_id, release).unwrap_or_else(|error| {
-            // If the incarnation has ended, fencing it ends the claim.
+            // A release that found its queue full is retried later. One of an incarnation that has ended needs no
+            // retry, because the fence ends all its claims.
             if error != ClaimError::NotServing {
                 self.defer_release(client_id.clone(), epoch, reason);
             }
@@ -339,12 +366,14 @@ impl PresenceStore for PresenceClient {
 
     fn replicas_of(&self, partition: PartitionId) -> Vec<NodeId> {
         let topology = self.groups.topology();
+        let current = topology.placement.get(&partition).into_iter().flatten();
         let former = topology.former_replicas.get(&partition).into_iter().flatten();
-        topology.placement.get(&partition).into_iter().flatten().chain(former).copied().collect()
+        current.chain(former).copied().collect()
     }
 
     async fn read_point(&self, partition: PartitionId) -> Result<LogIndex, StatusError> {
         let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader) };
+        // A query for no clients returns only the index, and also works without a local replica.
         Ok(reads.query(partition, PartitionQuery::Statuses(Vec::new())).await?.index)
     }
 

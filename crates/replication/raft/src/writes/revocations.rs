@@ -36,42 +36,50 @@ impl RevocationNotifier {
         history: &ClaimHistory,
         displaced: Option<ReplacedClaim>,
     ) -> Option<RoutePropagation> {
+        // The former owners to notify are the other nodes that have not confirmed the end of their claim yet.
         let mut claims = history.revoked.clone();
-        let (partition, confirmed) = (self.groups.partition_of(client_id), self.groups.confirmed_claim_ends());
+        let partition = self.groups.partition_of(client_id);
+        let confirmed = self.groups.confirmed_claim_ends();
         claims.retain(|claim| claim.owner.node != self.groups.me() && !confirmed.is_confirmed(partition, claim.epoch));
         if Mutant::OnlyLastOwnerConfirms.is_on() {
             claims.retain(|claim| displaced.is_some_and(|displaced| displaced.epoch == claim.epoch));
         }
+
+        // If this node is one of the watchers, it drops its cached location without a request.
         let mut watchers = if Mutant::WatchersNotNotified.is_on() { Vec::new() } else { history.watchers.clone() };
-        if watchers.extract_if(.., |watcher| watcher.node == self.groups.me()).count() > 0 {
+        let local_watchers = watchers.extract_if(.., |watcher| watcher.node == self.groups.me()).count();
+        if local_watchers > 0 {
             self.groups.connections.claim_ended(client_id, NO_CLAIM, ClaimEndReason::Takeover);
         }
+
         if claims.is_empty() && watchers.is_empty() {
             return None;
         }
-        let (this, client_id) = (Arc::clone(self), client_id.clone());
+
+        let this = Arc::clone(self);
+        let client_id = client_id.clone();
         Some(Box::pin(async move {
-            let requests = claims.into_iter().map(|claim| this.request(claim.owner, this.revoke(&client_id, claim)));
+            let revocations = claims.into_iter().map(|claim| this.request(claim.owner, this.revoke(&client_id, claim)));
             let invalidations = watchers.into_iter().map(|watcher| {
                 this.request(
                     watcher,
                     this.notify_until_confirmed(watcher.node, &client_id, NO_CLAIM, ClaimEndReason::Takeover),
                 )
             });
-            join(join_all(requests), join_all(invalidations)).await;
+            join(join_all(revocations), join_all(invalidations)).await;
             true
         }))
     }
 
     /// Runs a request to a node until it completes or the node's incarnation is retired.
-    async fn request(&self, to: Owner, request: impl Future<Output = ()>) {
+    async fn request(&self, target: Owner, request: impl Future<Output = ()>) {
         let permits = Arc::clone(
-            self.permits.lock().entry(to.node).or_insert_with(|| Arc::new(Semaphore::new(REQUESTS_PER_NODE_MAX))),
+            self.permits.lock().entry(target.node).or_insert_with(|| Arc::new(Semaphore::new(REQUESTS_PER_NODE_MAX))),
         );
         let _permit = permits.acquire().await;
         let retired = async {
             let mut position = self.groups.cluster().replica().watch();
-            while !self.is_retired(to) || Mutant::FencedOwnerAwaited.is_on() {
+            while !self.is_retired(target) || Mutant::FencedOwnerAwaited.is_on() {
                 let _ = position.changed().await;
             }
         };
@@ -82,7 +90,8 @@ impl RevocationNotifier {
         }
     }
 
-    async fn revoke(&self, client_id: &ClientId, RevokedClaim { epoch, owner, kicked }: RevokedClaim) {
+    async fn revoke(&self, client_id: &ClientId, claim: RevokedClaim) {
+        let RevokedClaim { epoch, owner, kicked } = claim;
         let reason = if kicked { ClaimEndReason::Kicked } else { ClaimEndReason::Takeover };
         self.notify_until_confirmed(owner.node, client_id, epoch, reason).await;
         self.groups.confirmed_claim_ends().record(self.groups.partition_of(client_id), epoch);
