@@ -101,8 +101,8 @@ impl UnreportedLosses {
         }
     }
 
-    /// A sender's losses are kept in case it retries its batch. The batches of a fenced incarnation are rejected, so its
-    /// losses are dropped, unless they belong to the current entry and are about to be reported.
+    /// A sender's losses are kept in case it retries its batch. The batches of a fenced incarnation are rejected, so
+    /// its losses are dropped, unless they belong to the current entry and are about to be reported.
     pub(crate) fn fence(&mut self, node: NodeId, up_to: Incarnation) {
         self.of_batches
             .retain(|owner, _| owner.node != node || owner.incarnation > up_to || self.senders.contains(owner));

@@ -89,11 +89,13 @@ impl InboxGroupReader {
         if has_changes(&local) {
             return Some(local);
         }
+
         // A disconnected replica looks the same as an idle one, so the leader is queried as well.
+        let after = local.through;
         tokio::select! {
             biased;
-            changed = wait_for_local_changes(&hosted, self.groups.me(), local.through, INBOX_READ_TIMEOUT) => Some(changed),
-            Some(changed) = self.changes_from_leader(local.through, false) => Some(changed),
+            changed = wait_for_local_changes(&hosted, self.groups.me(), after, INBOX_READ_TIMEOUT) => Some(changed),
+            Some(changed) = self.changes_from_leader(after, false) => Some(changed),
         }
     }
 

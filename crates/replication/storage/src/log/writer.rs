@@ -137,7 +137,7 @@ impl Writer {
         }
     }
 
-    /// Processes the dequeued writes, and then does the background work: deleting purged entries and syncing the witness.
+    /// Processes the dequeued writes. Then deletes purged entries and syncs the witness, if that is due.
     fn write_once(
         &mut self,
         batch: DequeuedBatch,

@@ -62,8 +62,8 @@ impl PartitionState {
         self.granted(&client_id, epoch, session, kind, with_history, displaced)
     }
 
-    /// Returns the client's current claim if it defers the new one. The node that owns it must first commit a release or
-    /// route the connection's waiting messages.
+    /// Returns the client's current claim if it defers the new one. The node that owns it must first commit a release
+    /// or route the connection's waiting messages.
     fn deferring_holder(&self, owner: Owner, claim: &Claim) -> Option<ReplacedClaim> {
         let exempt_owners = claim.defer_except.as_ref()?;
         let details = &claim.details;
