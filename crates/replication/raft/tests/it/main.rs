@@ -247,6 +247,14 @@ async fn an_erased_replica_votes_only_for_a_candidate_that_has_its_last_entry() 
         let reply = replication.handle_peer_request(kind, call).await;
         reply.is_ok_and(|reply| is_granted(&reply))
     };
+
+    // A restarted follower grants nothing until its last leader's lease is over.
+    let started = Instant::now();
+    while !grants(Kind::RaftPreVote, term, 1_000).await {
+        assert!(started.elapsed() < WITHIN, "the lease never ended");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
     for kind in [Kind::RaftPreVote, Kind::RaftVote] {
         assert!(!grants(kind, 0, 0).await, "{kind:?}");
         assert!(grants(kind, term, 1_000).await, "{kind:?}");
