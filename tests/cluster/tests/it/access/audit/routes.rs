@@ -109,8 +109,11 @@ fn certificates() -> (String, String) {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let device = CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &authority).unwrap();
+    let authority =
+        CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
+    let device = CertificateParams::default()
+        .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &authority)
+        .unwrap();
     (authority.pem(), device.pem())
 }
 

@@ -43,7 +43,11 @@ fn start_provider(key: &KeyPair) -> String {
 
 #[test]
 fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
-    let (cluster, key, home) = (Cluster::beside_others(), KeyPair::generate().unwrap(), tempfile::tempdir().unwrap());
+    let (cluster, key, home) = (
+        Cluster::beside_others(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
     let issuer = start_provider(&key);
     let admit = |groups: &[&str]| {
         let rules: Vec<Value> =
@@ -139,7 +143,7 @@ fn a_rule_with_fleets_raises_the_metrics_alarm(cluster: &Cluster, issuer: &str) 
 #[test]
 fn a_narrowed_rule_ends_a_subscription_before_its_next_message() {
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let issuer = start_provider(&key);
     let change = |method: &str, path: &str, body: Value| {
         deadline::until("the request is accepted", SOON, || {

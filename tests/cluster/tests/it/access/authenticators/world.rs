@@ -37,18 +37,18 @@ fn params(name: &str) -> CertificateParams {
 pub(crate) fn authority(name: &str) -> Issuer {
     let mut params = params(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap()
 }
 
 pub(crate) fn identity(of: &Issuer, name: &str) -> Identity {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = params(name).signed_by(&key, of).unwrap().pem();
     Identity { certificate, key: key.serialize_pem() }
 }
 
 /// One that counts until then, since an hour before.
 pub(super) fn identity_until(of: &Issuer, name: &str, end: SystemTime) -> Identity {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = params(name);
     (params.not_before, params.not_after) = ((end - Duration::from_secs(3600)).into(), end.into());
     Identity { certificate: params.signed_by(&key, of).unwrap().pem(), key: key.serialize_pem() }
@@ -122,7 +122,7 @@ pub(super) fn world_accepting(devices: &str) -> World {
     let (certificate, key) = (folder.path().join("server.pem"), folder.path().join("server.key"));
     std::fs::write(&certificate, &server.certificate).unwrap();
     std::fs::write(&key, &server.key).unwrap();
-    let pair = KeyPair::generate().unwrap();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let text = |bytes: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes);
     let (x, y) = pair.der_bytes()[1..].split_at(32);
     let set = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "k1", "x": text(x), "y": text(y)}]});
