@@ -158,7 +158,7 @@ class Release(unittest.TestCase):
                 self.assertIn(part, run.said)
 
     def test_a_recent_or_stopped_cluster_passes(self):
-        for answer, said in (("rollcall: 400: not imported", "ready"), (UNREACHED, "skipped"), (REFUSED, "skipped")):
+        for answer, said in (("rollcall: 422: not imported", "ready"), (UNREACHED, "skipped"), (REFUSED, "skipped")):
             run = self.check(answer)
             self.assertEqual(run.code, 0, run.said)
             self.assertIn(said, run.said)

@@ -23,7 +23,7 @@ esac
 for _ in $(seq "$ATTEMPTS"); do
     said=$(printf -- '-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n' | rollcall revocation-lists set - 2>&1)
     case $said in
-    *"rollcall: 400"*)
+    *"rollcall: 422"*)
         say "the cluster is ready for a rolling upgrade"
         exit 0
         ;;

@@ -17,9 +17,9 @@ pub(super) fn has_serving_format(cluster: &Cluster) -> bool {
         let arguments = ["revocation-lists", "set", file.to_str().unwrap()];
         let (_, text) = outcome(cli(cluster, (0, ADMIN), &arguments).output());
 
-        if text.contains("rollcall: 400") {
+        if text.contains("rollcall: 422") {
             Ok(true)
-        } else if text.contains("rollcall: 404") {
+        } else if text.contains("rollcall: 404") || text.contains("rollcall: 409") && text.contains("older release") {
             Ok(false)
         } else {
             Err(text)
