@@ -17,7 +17,6 @@ use tokio::time::sleep;
 
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A single connection needs format 8, so every change can be stored.
 pub(super) struct RemoteLog {
     leader: GroupLeader,
     name: Arc<str>,

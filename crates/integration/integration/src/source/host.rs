@@ -89,7 +89,7 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     let consume =
         super::consume(own_host, connect, Clock::of(&leader.node.replication), name.clone(), settings.clone(), limits);
     let retry = async {
-        // Storing the health of retries needs format 8, which a queued dead letter implies.
+        // A source without dead letters to retry stores no health for retries.
         while leader.spool(&id).pending_records() == 0 {
             sleep(CHECK_INTERVAL).await;
         }

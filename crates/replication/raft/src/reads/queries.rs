@@ -67,7 +67,7 @@ impl Queries {
         self.groups.topology().names.iter().find(|(_, known)| *known == name).map(|(node, _)| *node)
     }
 
-    /// Returns the last connect or disconnect of some clients of one partition. The cluster must have adopted format 8.
+    /// Returns the last connect or disconnect of some clients of one partition.
     pub async fn last_transitions(
         &self,
         partition: PartitionId,
@@ -76,7 +76,7 @@ impl Queries {
         self.transitions(partition, PartitionQuery::LastTransitions(selection)).await
     }
 
-    /// Returns the raise events of some clients' open alerts. The cluster must have adopted format 9.
+    /// Returns the raise events of some clients' open alerts.
     pub async fn open_alerts(
         &self,
         partition: PartitionId,
