@@ -14,7 +14,7 @@ use rollcall_types::{Message, MessageId, MessageProperties, NodeId};
 use std::{
     sync::{
         Arc, Mutex, OnceLock, Weak,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -30,19 +30,12 @@ struct Link {
     from: NodeId,
     to: OnceLock<Weak<Broker>>,
     fault: Mutex<Fault>,
-    /// Removes the last byte of each receipt, which release 0.4 does not send.
-    is_to_older_release: AtomicBool,
 }
 
 impl Link {
     fn new(from: u64) -> Arc<Self> {
         let fault: Fault = Box::new(|_| Ok(()));
-        Arc::new(Link {
-            from: NodeId(from),
-            to: OnceLock::new(),
-            fault: Mutex::new(fault),
-            is_to_older_release: AtomicBool::new(false),
-        })
+        Arc::new(Link { from: NodeId(from), to: OnceLock::new(), fault: Mutex::new(fault) })
     }
 
     fn inject(&self, fault: impl Fn(bool) -> Result<(), CallError> + Send + 'static) {
@@ -64,8 +57,7 @@ impl SessionLinks for Link {
         let has_call = String::from_utf8_lossy(&request).contains(TOPIC);
         (self.fault.lock().unwrap())(has_call)?;
         let broker = self.to.get().and_then(Weak::upgrade).ok_or(CallError::Full)?;
-        let response = broker.peer_server.handle_request(&request).await.map_err(CallError::Refused)?;
-        Ok(response.slice(..response.len() - usize::from(self.is_to_older_release.load(Ordering::SeqCst))))
+        broker.peer_server.handle_request(&request).await.map_err(CallError::Refused)
     }
 
     async fn flush(&self, _: NodeId) {}
@@ -369,19 +361,4 @@ async fn a_call_without_an_id_reads_only_what_its_caller_could_subscribe_to() {
     for reply_topic in ["reply", "chat/p2p/other"] {
         assert_eq!(nodes.call_without_id(1, reply_topic, TIMEOUT).await, Err(CallDenied::ReplyTopic));
     }
-}
-
-#[tokio::test]
-async fn an_older_node_gets_only_calls_with_a_hexadecimal_id() {
-    let nodes = Nodes::start().await;
-    nodes.outward.is_to_older_release.store(true, Ordering::SeqCst);
-    assert_eq!(nodes.call_without_id(1, "reply", TIMEOUT).await, Ok(CallOutcome::NotSent(CallFailure::Unavailable)));
-    let call_id = MessageId::new(1, 2, 3);
-    let [request, reply] = [TOPIC, "reply"].map(|topic| correlated(topic, call_id.to_string().as_bytes()));
-    let (outcome, ()) =
-        tokio::join!(nodes.send(Account::new("user0", Role::Client), call_id, request, TIMEOUT), async {
-            arrived(nodes.device.connection(), 1).await;
-            nodes.owner.publish(nodes.device.connection(), &reply);
-        });
-    assert_eq!(outcome, Ok(CallOutcome::Answered(reply)));
 }

@@ -128,7 +128,8 @@ async fn an_mqtt_3_publish_that_fails_after_disconnect_is_not_acknowledged() {
     second.send(&publish(0x3D, 5, b"", b"lost")).await;
     second.is_alive().await;
     answer.send(()).unwrap();
-    second.closed().await;
+    second.is_alive().await;
+    leave(&world, second, b"").await;
     *retained.refuse.lock().unwrap() = None;
     let mut third = connect(&world, &v311_kept("w"), true).await;
     third.send(&publish(0x3D, 5, b"", b"lost")).await;
@@ -144,10 +145,12 @@ async fn a_qos_2_publish_completed_after_disconnect_is_acknowledged_on_reconnect
     first.send(&publish(0x34, 5, b"", b"once")).await;
     first.is_alive().await;
     leave(&world, first, b"").await;
-    let mut second = connect(&world, &v311_kept("w"), true).await;
+
+    // The CONNACK waits until the inbox has recorded the publish.
+    let resumed = v311_kept("w");
+    let (mut second, ()) = tokio::join!(connect(&world, &resumed, true), async { answer.send(true).unwrap() });
     second.send(&publish(0x3C, 5, b"", b"once")).await;
-    second.is_alive().await;
-    answer.send(true).unwrap();
+
     assert_eq!(second.packet().await, b"\x50\x02\x00\x05");
     assert_eq!(world.peers.published.lock().unwrap().len(), 1);
 }

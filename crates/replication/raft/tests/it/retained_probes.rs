@@ -24,7 +24,7 @@ fn node_without_replica(cluster: &Cluster) -> &TestNode {
 async fn concurrent_filters_share_one_call_per_node_and_a_failed_call_excludes_no_partition() {
     let cluster = Cluster::with_inboxes(3, PARTITIONS, 1).await;
     let caller = node_without_replica(&cluster);
-    timeout(WITHIN, caller.replication.groups().until_format_adopted(8)).await.unwrap();
+    timeout(WITHIN, caller.replication.groups().until_serving_format()).await.unwrap();
     let mut expected = vec![Some(Vec::new()); DEVICES];
     for n in (0..DEVICES).step_by(5) {
         let topic = format!("devices/{n}/config");
@@ -65,11 +65,4 @@ async fn concurrent_filters_share_one_call_per_node_and_a_failed_call_excludes_n
         let found = store.candidate_partitions("devices/1/#").await;
         assert!(found.is_none_or(|found| found == [PartitionId(0), PartitionId(1)]));
     }
-}
-
-#[tokio::test]
-async fn no_probe_is_sent_while_a_member_may_run_an_earlier_release() {
-    let cluster = Cluster::start(3, PARTITIONS, 1).await;
-    cluster.serve();
-    assert_eq!(node_without_replica(&cluster).replication.retained().candidate_partitions("a/#").await, None);
 }

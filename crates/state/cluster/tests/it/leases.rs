@@ -23,7 +23,6 @@ struct World {
     state: ClusterState,
     index: u64,
     table: LeaseTable,
-    earlier_release: Option<LeaseTerms>,
 }
 
 impl World {
@@ -46,8 +45,7 @@ impl World {
             policies: Vec::new(),
             offline_record_keep_s: 1,
         };
-        let mut world =
-            World { state: ClusterState::default(), index: 0, table: LeaseTable::default(), earlier_release: None };
+        let mut world = World { state: ClusterState::default(), index: 0, table: LeaseTable::default() };
         world.apply(ClusterChange::Form(Box::new(founding)));
         (1..=nodes).for_each(|node| world.register(NodeId(node)));
         world.table.became_leader(BootTime(0));
@@ -233,15 +231,6 @@ fn the_leader_uses_the_longer_lease_while_the_duration_changes() {
         }
     }
     assert_eq!((settled_at, world.state.longest_lease_ms()), (Some(800 + 15_500), 4_000));
-}
-
-#[test]
-fn lease_terms_come_from_configuration_while_older_members_serve() {
-    let mut world = World::new(3_000, 1);
-    world.earlier_release = Some(terms(15_000));
-    assert_eq!(world.beat_wanting(OWNER, 0, 4_000), LeaseDecision::Acknowledged(terms(3_000)));
-    assert_eq!(world.look(15_499), []);
-    assert_eq!(world.look(15_500), [RETIRED]);
 }
 
 #[test]

@@ -52,8 +52,7 @@ fn subjects(client: &Client) -> Vec<String> {
 
 #[test]
 fn a_will_arrives_once_after_its_reply_is_lost_and_the_replica_dies() {
-    // With this seed, the retry goes to a live replica. Choosing the dead one again would cost a second timeout.
-    catches(Mutant::FeedSkipsOnRetry, Setup { seed: 1, ..Setup::default() }, |c| {
+    catches(Mutant::FeedSkipsOnRetry, Setup::default(), |c| {
         let watcher = subscriber(c, 4, Connect::clean("watcher"), "status/#");
         let (car, replica) = (device(c, 5, "car", "status/car"), follower(c));
         begin_poll(c, 4, replica);
@@ -61,6 +60,9 @@ fn a_will_arrives_once_after_its_reply_is_lost_and_the_replica_dies() {
         car.abort();
         c.until("the reply is lost", |c| c.matched(lost) > 0);
         c.kill(replica);
+
+        // A retry that chooses the dead replica again costs another timeout.
+        c.within(10_000, "the will", |_| !watcher.payloads().is_empty())?;
         c.expect_payloads(&watcher, &["car"])
     });
 }

@@ -1,6 +1,6 @@
 //! The warnings and the secrets of rules, sinks and sources.
 
-use super::resources::{with_format, with_format_7};
+use super::resources::with_format;
 use crate::{
     fakes::{GOOD, Running},
     raw_http::{Connection, parsed},
@@ -58,7 +58,7 @@ fn a_template_that_does_not_fit_its_rule_is_reported_on_both_when_saved_and_list
 
 #[test]
 fn a_shared_client_id_or_consumer_group_is_reported_on_both() {
-    let (_running, mut connection) = with_format_7();
+    let (_running, mut connection) = with_format(9);
     let mqtt = json!({"type": "mqtt", "url": "mqtt://h", "filters": ["a"], "client_id": "c-0"});
     let kafka = json!({"type": "kafka", "bootstrap_servers": ["h:1", "i:1"], "topics": ["t"], "group_id": "g"});
     let rocketmq = json!({"type": "rocketmq", "endpoint": "h:1", "topics": ["t"], "consumer_group": "g"});
@@ -98,7 +98,7 @@ fn separate_sinks_for_connects_and_disconnects_get_a_warning() {
 
 #[test]
 fn a_misleading_sink_is_stored_with_a_warning_that_quotes_no_secret() {
-    let (_running, mut connection) = with_format_7();
+    let (_running, mut connection) = with_format(9);
     for (more, code) in [
         (json!({"value": r#"{"a": "${clientid}", "b": ${payload.b}}"#}), ""),
         (json!({"value": "[${clientid}] alarm"}), "invalid_json"),
@@ -114,7 +114,7 @@ fn a_misleading_sink_is_stored_with_a_warning_that_quotes_no_secret() {
 
 #[test]
 fn a_viewer_reads_no_private_key_and_no_url_path_and_the_response_can_be_put_back() {
-    let (running, mut connection) = with_format_7();
+    let (running, mut connection) = with_format(9);
     let both = CERTIFICATE.replace("CERTIFICATE", "EC PRIVATE KEY").replace("AAAA", "hunter2") + CERTIFICATE;
     let tls = json!({"ca": both, "certificate": both, "key": both});
     for (kind, body) in [
@@ -138,7 +138,7 @@ fn a_viewer_reads_no_private_key_and_no_url_path_and_the_response_can_be_put_bac
 
 #[test]
 fn a_stored_secret_is_kept_only_for_its_destination() {
-    let (running, mut connection) = with_format_7();
+    let (running, mut connection) = with_format(9);
     let http = json!({"type": "http", "url": "https://h/a", "token": "hunter2", "headers": {"A": "hunter2"}});
     let login = |body: Value| merged(body, &json!({"username": "u", "password": "hunter2"}));
     let mqtt = login(json!({"type": "mqtt", "url": "mqtt://h", "filters": ["a"]}));
@@ -170,20 +170,8 @@ fn a_stored_secret_is_kept_only_for_its_destination() {
 }
 
 #[test]
-fn before_format_8_only_a_plain_mqtt_sink_is_accepted_and_a_dry_run_predicts_that() {
-    let (running, mut connection) = with_format_7();
-    let plain = json!({"type": "mqtt", "url": "mqtt://h"});
-    put(&mut connection, "sinks/a", &plain);
-    assert_eq!(stored(&running, "sinks").get("single_connection"), None);
-    for more in [json!({"exact_client_id": true}), json!({"exact_client_id": true, "dry_run": true})] {
-        let response = put(&mut connection, "sinks/a", &merged(plain.clone(), &more)).to_string();
-        assert!(response.contains("older_members"), "{response}");
-    }
-}
-
-#[test]
 fn a_change_behind_an_unfinished_one_names_it_and_is_not_applied() {
-    let (_running, mut connection) = with_format_7();
+    let (_running, mut connection) = with_format(9);
     let refusal = put(&mut connection, "sinks/moving", &json!({"type": "mqtt", "url": "mqtt://h"})).to_string();
     assert!(refusal.contains("change_pending") && refusal.contains("not applied"), "{refusal}");
     assert_eq!(first(&mut connection, "sinks"), Value::Null);

@@ -13,8 +13,7 @@ fn post(admin: &mut Connection, path: &str, body: &Value) -> Answer {
 }
 
 fn start() -> (Running, Connection) {
-    let (running, mut admin) = with_format_7();
-    assert_eq!(post(&mut admin, "users", &json!({"users": []})).problem_code(), "older_members");
+    let (running, admin) = with_format_7();
     adopt_format_8(&running, 0);
     (running, admin)
 }

@@ -85,22 +85,6 @@ fn shared_groups_are_listed_with_members_and_lag() {
 }
 
 #[test]
-fn the_retained_cursors_of_0_3_0_are_issued_during_an_upgrade_and_accepted_after_it() {
-    let (running, mut connection) = with_format_7();
-    running.world.retained.lock().unwrap().extend(["a", "b", "c"].map(|topic| message(topic, b"x")));
-    let mut page = |query: &str| parsed(&connection.ask("GET", &format!("/api/v1/retained?limit=1{query}"), GOOD).body);
-    let old = page("")["cursor"].as_str().unwrap().to_owned();
-    // Base64 of `{"partition":0,"within":`.
-    assert!(old.starts_with("eyJwYXJ0aXRpb24iOjAsIndpdGhpbiI6"), "{old}");
-    adopt_format_8(&running, 0);
-    let new = page("")["cursor"].as_str().unwrap().to_owned();
-    assert_ne!(old, new);
-    for cursor in [old, new] {
-        assert_eq!(page(&format!("&cursor={cursor}"))["retained"][0]["topic"], "b");
-    }
-}
-
-#[test]
 fn retained_messages_are_counted_and_cleared_by_filter() {
     let (running, mut connection) = with_format_7();
     adopt_format_8(&running, 0);

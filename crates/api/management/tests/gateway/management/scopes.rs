@@ -195,8 +195,6 @@ fn scopes_hide_payloads_quoted_errors_and_secret_urls() {
 fn a_token_lists_only_what_it_can_use() {
     let create = |admin: &mut Connection, body: &Value| admin.post("/api/v1/tokens", GOOD, &body.to_string());
     let valid = json!({"role": "operator", "scopes": ["status", "call"], "fleets": ["trucks"]});
-    let (_older, mut admin) = with_format(8);
-    assert_eq!(create(&mut admin, &valid).problem_code(), "older_members");
     let (running, mut admin) = with_format(9);
     for (body, error) in [
         (json!({"role": "viewer", "scopes": ["call"]}), "scope call needs role operator"),

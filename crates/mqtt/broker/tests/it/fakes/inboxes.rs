@@ -134,7 +134,10 @@ impl InboxLog for FakeInboxes {
         self.losses.clone()
     }
 
-    fn inspect_if_leader(&self, _: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
-        look(&self.log.lock().unwrap().state, NOW);
+    fn inspect_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
+        // Both groups share one state, which must be counted once.
+        if group != PRESSED {
+            look(&self.log.lock().unwrap().state, NOW);
+        }
     }
 }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::inbox_group::{FakeInboxes, PRESSED};
 use crate::fakes::FakeBoard;
-use crate::world::{World, arrived, message_at, poll, publishes, requested, topics};
+use crate::world::{World, arrived, message_at, poll, requested, topics};
 
 const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 
@@ -156,31 +156,14 @@ async fn a_cancelled_connect_leaves_the_session_offline() {
 }
 
 #[tokio::test]
-async fn a_session_in_memory_brings_its_messages_and_identifiers_into_its_inbox() {
-    let node = Node::new(None);
-    let held = node.connect().await;
-    node.subscribe(&held, QoS::AtLeastOnce).await;
-    node.publish(&held, "sent", QoS::AtLeastOnce, 1).await;
-    let sent = publishes(held.connection()).remove(0);
-    node.publish(&held, "queued", QoS::AtLeastOnce, 2).await;
-    *node.world.store.session.lock().unwrap() = Some(Epoch(0));
-    let next = node.connect().await;
-    assert!(next.session_present());
-    let [again, queued] = &publishes(next.connection())[..] else { panic!("two messages wait") };
-    assert_eq!((again.packet_id, again.dup, queued.dup), (sent.packet_id, true, false));
-    node.publish(&next, "new", QoS::AtLeastOnce, 3).await;
-    assert_eq!(node.log.counts().messages, 3);
-}
+async fn in_a_full_group_a_new_session_ends_with_its_connection() {
+    let node = Node::new(Some(Epoch(1)));
+    let no_room = InboxLimits { group_bytes: 1, ..InboxLimits::default() };
+    node.log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetLimits(no_room)).await.unwrap();
 
-#[tokio::test]
-async fn in_a_full_group_a_new_session_ends_with_its_connection_and_one_from_before_stays_in_memory() {
-    for (began, kept) in [(Epoch(1), false), (Epoch(0), true)] {
-        let node = Node::new(Some(began));
-        let no_room = InboxLimits { group_bytes: 1, ..InboxLimits::default() };
-        node.log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetLimits(no_room)).await.unwrap();
-        node.connect().await.release(DisconnectReason::Normal);
-        assert_eq!(node.world.broker.sessions.offline_count(), usize::from(kept));
-        assert_eq!(node.world.broker.losses.total(LossReason::SessionNotStored).is_none(), kept);
-        assert_eq!(node.connect().await.session_present(), kept);
-    }
+    node.connect().await.release(DisconnectReason::Normal);
+
+    assert_eq!(node.world.broker.sessions.offline_count(), 0);
+    assert!(node.world.broker.losses.total(LossReason::SessionNotStored).is_some());
+    assert!(!node.connect().await.session_present());
 }

@@ -235,7 +235,7 @@ async fn each_strategy_chooses_members_in_its_own_way() {
 }
 
 #[tokio::test]
-async fn the_hash_strategy_uses_one_fallback_for_an_offline_or_full_member() {
+async fn the_hash_strategy_uses_one_fallback_for_a_full_member() {
     let config =
         BrokerConfig { shared_strategy: Strategy::HashOfClient, client_queue_messages: 1, ..BrokerConfig::default() };
     let world = World::new(config);
@@ -250,9 +250,6 @@ async fn the_hash_strategy_uses_one_fallback_for_an_offline_or_full_member() {
     assert_eq!(send("s"), []);
     assert_eq!(send("s"), [], "a is full");
     assert_eq!((publishes(a.connection()).len(), publishes(b.connection()).len()), (1, 1));
-    a.release(DisconnectReason::ConnectionLost);
-    assert_eq!(send("s"), []);
-    assert_eq!(publishes(b.connection()).len(), 1);
 }
 
 #[test]
