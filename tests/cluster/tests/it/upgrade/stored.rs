@@ -27,8 +27,9 @@ impl Stored {
 
         publish(cluster, 0, RETAINED_TOPIC, std::iter::once("kept".to_owned()), true);
 
+        // Every scenario stops this node, so release 0.1.0 always loses the session.
         let returning = persistent(Version::V5, RETURNING_CLIENT);
-        subscribed(cluster, 0, &returning, "stored/returning", 1).disconnect().unwrap();
+        subscribed(cluster, 2, &returning, "stored/returning", 1).disconnect().unwrap();
         let epoch = cluster.answer(0, RETURNING_CLIENT).epoch;
         assert!(epoch.is_some());
 
