@@ -46,6 +46,18 @@ impl ChainEntry {
     pub(crate) fn can_reload(&self) -> bool {
         matches!(&self.backend, Backend::External(authenticator) if authenticator.can_reload())
     }
+
+    fn record_result(&self, result: &Result<AuthenticationResult, AuthError>) {
+        match result {
+            Ok(AuthenticationResult::Accepted(_)) => self.metrics.accepted.increment(1),
+            Ok(AuthenticationResult::Refused | AuthenticationResult::Expired) => self.metrics.refused.increment(1),
+            Ok(AuthenticationResult::NotApplicable) => self.metrics.ignored.increment(1),
+            Ok(AuthenticationResult::Busy) | Err(AuthError::Unavailable | AuthError::Busy) => {
+                self.metrics.unavailable.increment(1);
+            }
+            Err(AuthError::Rejected | AuthError::Expired | AuthError::TooManyFailures { .. }) => {}
+        }
+    }
 }
 
 impl Admission {
@@ -57,52 +69,55 @@ impl Admission {
     }
 
     pub(crate) fn authenticator(&self, name: &str) -> Option<&Arc<dyn Authenticator>> {
-        self.chain.iter().find_map(|link| match &link.backend {
+        self.chain.iter().find_map(|entry| match &entry.backend {
             Backend::External(authenticator) if authenticator.name() == name => Some(authenticator),
             _ => None,
         })
     }
 
-    /// The hashes in a database have any cost, so no decoy can match them. All rejections take the same time instead.
+    /// Authenticates an MQTT client.
+    ///
+    /// The time of a rejection must not reveal whether the user exists. For stored users, a decoy hash ensures that.
+    /// The hashes in an external database can have any cost, so with a database every rejection is delayed to the same
+    /// duration.
     pub(crate) async fn run_chain(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
-        let began = self.authenticator(DATABASE_AUTHENTICATOR).map(|_| Instant::now());
+        let started_at = self.authenticator(DATABASE_AUTHENTICATOR).map(|_| Instant::now());
         let result = self.try_authenticators(presented).await;
-        if let (Some(began), Err(AuthError::Rejected)) = (began, &result)
+
+        if let Some(started_at) = started_at
+            && matches!(result, Err(AuthError::Rejected))
             && let Ok(_permit) = self.delayed_rejections.try_acquire()
         {
-            sleep_until(began + self.pool.rejection_time()).await;
+            sleep_until(started_at + self.pool.rejection_time()).await;
         }
         result
     }
 
+    /// Runs the authenticators in order until one of them decides.
     async fn try_authenticators(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
         let name = attempted_name(presented.username, presented.client_id);
         if presented.password.is_some_and(|password| password.starts_with(DEVICE_TOKEN_PREFIX.as_bytes())) {
             // The authenticator `device_secret` replaces this text.
             presented.explain("the password is a device token; list device_secret first in auth.authenticators");
         }
+
         let has_database = self.authenticator(DATABASE_AUTHENTICATOR).is_some();
-        // The stored users spend a decoy hash on an unknown name, so the clients of a database try them last.
+        // The stored users spend a decoy hash on a name that they do not know, which every client of a database would
+        // pay. For such a name, they move to the end: the first pass skips them, and the second runs only them.
         let defers_users = has_database
             && self.users.is_available()
             && self.users.user(presented.username.unwrap_or_default()).is_none();
-        for (step, link) in self.chain.iter().chain(&self.chain).enumerate() {
-            let is_deferred = defers_users && matches!(link.backend, Backend::StoredUsers);
+        for (step, entry) in self.chain.iter().chain(&self.chain).enumerate() {
+            let is_deferred = defers_users && matches!(entry.backend, Backend::StoredUsers);
             let is_second_pass = step >= self.chain.len();
             if is_deferred != is_second_pass {
                 continue;
             }
-            let verdict = self.run_authenticator(link, presented).await;
-            match &verdict {
-                Ok(AuthenticationResult::Accepted(_)) => link.metrics.accepted.increment(1),
-                Ok(AuthenticationResult::Refused | AuthenticationResult::Expired) => link.metrics.refused.increment(1),
-                Ok(AuthenticationResult::NotApplicable) => link.metrics.ignored.increment(1),
-                Ok(AuthenticationResult::Busy) | Err(AuthError::Unavailable | AuthError::Busy) => {
-                    link.metrics.unavailable.increment(1)
-                }
-                Err(AuthError::Rejected | AuthError::Expired | AuthError::TooManyFailures { .. }) => {}
-            }
-            match verdict? {
+
+            let result = self.run_authenticator(entry, presented).await;
+            entry.record_result(&result);
+
+            match result? {
                 AuthenticationResult::Accepted(account) => return Ok(account.with_certificate(presented.certificate)),
                 AuthenticationResult::Refused => return Err(self.record_rejection(presented.source, name)),
                 AuthenticationResult::Expired => return Err(self.record_expiry()),
@@ -110,24 +125,32 @@ impl Admission {
                 AuthenticationResult::NotApplicable => {}
             }
         }
+
+        // No authenticator knows the client.
         if has_database {
             self.check_failure_limit(presented.source, name)?;
         }
-        match self.may_be_anonymous(presented) {
-            true => Ok(self.authenticate_anonymous()?.with_certificate(presented.certificate)),
-            false => Err(self.record_rejection(presented.source, name)),
+        if !self.may_be_anonymous(presented) {
+            return Err(self.record_rejection(presented.source, name));
         }
+
+        Ok(self.authenticate_anonymous()?.with_certificate(presented.certificate))
     }
 
-    /// A stored user's name always needs its password, so that a typing mistake does not silently change permissions.
+    /// Returns true if the client has no credentials, or has an unknown name and `anonymous_unknown_users` is set. A
+    /// stored user's name always needs its password, so that a typing mistake does not silently change permissions.
     fn may_be_anonymous(&self, presented: &PresentedCredentials<'_>) -> bool {
-        (presented.username.is_none() && presented.password.is_none())
-            || (self.config.anonymous_unknown_users
-                && self.users.is_available()
-                && self.users.user(presented.username.unwrap_or_default()).is_none())
+        if presented.username.is_none() && presented.password.is_none() {
+            return true;
+        }
+
+        self.config.anonymous_unknown_users
+            && self.users.is_available()
+            && self.users.user(presented.username.unwrap_or_default()).is_none()
     }
 
-    /// A device with such a name would match the policies that are written for staff.
+    /// Returns true if the name belongs to a caller of the management API. An external authenticator must not give it
+    /// to a device, which would then match the policies that are written for staff.
     fn is_staff_name(&self, name: &str) -> bool {
         match name.split_once(':') {
             Some(("sso", _)) => self.users.has_identity_provider(),
@@ -139,64 +162,81 @@ impl Admission {
 
     async fn run_authenticator(
         &self,
-        link: &ChainEntry,
+        entry: &ChainEntry,
         presented: &PresentedCredentials<'_>,
     ) -> Result<AuthenticationResult, AuthError> {
-        match &link.backend {
+        match &entry.backend {
             Backend::StoredUsers if self.may_be_anonymous(presented) => Ok(AuthenticationResult::NotApplicable),
-            Backend::StoredUsers => {
-                let (username, password) =
-                    (presented.username.unwrap_or_default(), presented.password.unwrap_or_default());
-                if username.is_empty() {
-                    // Without a user name, failures are counted by client id.
-                    self.check_failure_limit(presented.source, presented.client_id)?;
-                }
-                let key = self.passwords.cache.credentials_key(username, password);
-                let result =
-                    self.verify(Login { key, username, password, source: presented.source }, Class::Mqtt).await?;
-                if result == AuthenticationResult::Busy {
-                    return Ok(presented.busy("more logins need a password hash than this node has CPU for"));
-                }
-                Ok(result)
-            }
-            Backend::External(authenticator) => {
-                let name = attempted_name(presented.username, presented.client_id);
-                // As for stored users, other devices' failures must not block a correct password.
-                let (failures, is_database) =
-                    (&self.passwords.failures, authenticator.name() == DATABASE_AUTHENTICATOR);
-                if !(is_database && failures.allows_fast_check(presented.source, name)) {
-                    self.check_failure_limit(presented.source, name)?;
-                }
-                let is_blocked = is_database && failures.retry_after_s(presented.source, name).is_some();
-                let Ok(_permit) = is_blocked.then(|| self.blocked_database_logins.try_acquire()).transpose() else {
-                    self.metrics.shed_for_service.increment(1);
-                    return Ok(
-                        presented.busy("too many logins from addresses with failed logins wait for the database")
-                    );
-                };
-                let said = authenticator.authenticate(presented).await;
-                match &said {
-                    Ok(AuthenticationResult::Accepted(account)) if self.is_staff_name(&account.username) => {
-                        presented.explain(
-                            "the user name is reserved for single sign-on, an API token or another API caller",
-                        );
-                        return Ok(AuthenticationResult::Refused);
-                    }
-                    Ok(AuthenticationResult::Accepted(_)) => self.record_success(presented.source, name),
-                    Ok(AuthenticationResult::Refused) if is_database => {
-                        failures.record_fast_check_miss(presented.source, name);
-                        self.check_failure_limit(presented.source, name)?;
-                    }
-                    Ok(
-                        AuthenticationResult::Refused
-                        | AuthenticationResult::Expired
-                        | AuthenticationResult::NotApplicable,
-                    ) => {}
-                    Ok(AuthenticationResult::Busy) => self.metrics.shed_for_service.increment(1),
-                    Err(_) => self.metrics.auth_unavailable.increment(1),
-                }
-                said.map_err(|_| AuthError::Unavailable)
-            }
+            Backend::StoredUsers => self.authenticate_stored_user(presented).await,
+            Backend::External(authenticator) => self.authenticate_externally(&**authenticator, presented).await,
         }
+    }
+
+    async fn authenticate_stored_user(
+        &self,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthError> {
+        let username = presented.username.unwrap_or_default();
+        let password = presented.password.unwrap_or_default();
+        if username.is_empty() {
+            // Without a user name, failures are counted by client id.
+            self.check_failure_limit(presented.source, presented.client_id)?;
+        }
+
+        let key = self.passwords.cache.credentials_key(username, password);
+        let result = self.verify(Login { key, username, password, source: presented.source }, Class::Mqtt).await?;
+        if result == AuthenticationResult::Busy {
+            return Ok(presented.busy("more logins need a password hash than this node has CPU for"));
+        }
+
+        Ok(result)
+    }
+
+    async fn authenticate_externally(
+        &self,
+        authenticator: &dyn Authenticator,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthError> {
+        let name = attempted_name(presented.username, presented.client_id);
+        let failures = &self.passwords.failures;
+        let is_database = authenticator.name() == DATABASE_AUTHENTICATOR;
+
+        // Many devices may share one address, and the failures of some must not block another's correct password. As
+        // with stored users, a blocked address therefore still gets a few attempts at the database.
+        let may_try_while_blocked = is_database && failures.allows_fast_check(presented.source, name);
+        if !may_try_while_blocked {
+            self.check_failure_limit(presented.source, name)?;
+        }
+
+        // The connect rate does not limit those attempts, so each needs a permit.
+        let is_blocked = is_database && failures.retry_after_s(presented.source, name).is_some();
+        let _permit = if is_blocked {
+            let Ok(permit) = self.blocked_database_logins.try_acquire() else {
+                self.metrics.shed_for_service.increment(1);
+                return Ok(presented.busy("too many logins from addresses with failed logins wait for the database"));
+            };
+            Some(permit)
+        } else {
+            None
+        };
+
+        let result = authenticator.authenticate(presented).await;
+        match &result {
+            Ok(AuthenticationResult::Accepted(account)) if self.is_staff_name(&account.username) => {
+                presented.explain("the user name is reserved for single sign-on, an API token or another API caller");
+                return Ok(AuthenticationResult::Refused);
+            }
+            Ok(AuthenticationResult::Accepted(_)) => self.record_success(presented.source, name),
+            Ok(AuthenticationResult::Refused) if is_database => {
+                failures.record_fast_check_miss(presented.source, name);
+                self.check_failure_limit(presented.source, name)?;
+            }
+            Ok(AuthenticationResult::Refused | AuthenticationResult::Expired | AuthenticationResult::NotApplicable) => {
+            }
+            Ok(AuthenticationResult::Busy) => self.metrics.shed_for_service.increment(1),
+            Err(_) => self.metrics.auth_unavailable.increment(1),
+        }
+
+        result.map_err(|_| AuthError::Unavailable)
     }
 }

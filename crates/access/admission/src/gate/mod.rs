@@ -206,23 +206,27 @@ impl Admission {
     pub(crate) async fn verify(&self, login: Login<'_>, class: Class) -> Result<AuthenticationResult, AuthError> {
         let Login { key, username, password, source } = login;
         if let Some(account) = self.passwords.cached(&key) {
-            // The verifier or upgrade after the first login may have been dropped.
+            // The first login has offered a fast verifier and a hash upgrade, but their queues may have dropped them.
             if let Some(hash) = self.passwords.cache.get(&key, |entry| Arc::clone(&entry.password_hash)) {
                 self.passwords.verifiers.offer_if_missing(username, password, &hash);
                 self.passwords.upgrades.offer(username, password, &hash);
             }
             return Ok(AuthenticationResult::Accepted(account));
         }
+
         if !self.users.is_available() {
             self.metrics.auth_unavailable.increment(1);
             return Err(AuthError::Unavailable);
         }
+
+        // A wrong password or an unknown user still costs a hash, as a decoy, so that the time reveals nothing.
         let stored = self.passwords.read_user(username);
         let purpose = match stored.as_ref().map(|stored| self.passwords.check_fast(login, stored)) {
             Some(FastCheck::Correct(account)) => return Ok(AuthenticationResult::Accepted(account)),
             Some(FastCheck::NeedsHash) => Purpose::Needed,
             Some(FastCheck::Wrong) | None => Purpose::Decoy,
         };
+
         self.check_failure_limit(source, username)?;
         // Boxed, because every CONNECT and HTTP request would otherwise allocate this rarely used state.
         let result = Box::pin(self.logins.verify(login, stored, class, purpose)).await;
@@ -267,9 +271,10 @@ impl Admission {
 
     /// Returns the anonymous user if anonymous access is allowed. A rejection does not count toward the failure limit.
     pub(crate) fn authenticate_anonymous(&self) -> Result<Arc<Account>, AuthError> {
-        match self.config.anonymous || self.config.conformance {
-            true => Ok(Arc::clone(&self.anonymous)),
-            false => Err(AuthError::Rejected),
+        if self.config.anonymous || self.config.conformance {
+            Ok(Arc::clone(&self.anonymous))
+        } else {
+            Err(AuthError::Rejected)
         }
     }
 }
@@ -314,13 +319,15 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     async fn authenticate_mqtt(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
-        if self.config.conformance {
-            let Some(username) = presented.username.or(presented.password.map(|_| "")) else {
-                return self.authenticate_anonymous();
-            };
-            return Ok(Arc::new(Account::new(username, Role::Client)));
+        if !self.config.conformance {
+            return self.run_chain(presented).await;
         }
-        self.run_chain(presented).await
+
+        // The conformance mode accepts any credentials.
+        if presented.username.is_none() && presented.password.is_none() {
+            return self.authenticate_anonymous();
+        }
+        Ok(Arc::new(Account::new(presented.username.unwrap_or_default(), Role::Client)))
     }
 
     fn can_reload_logins(&self) -> bool {
@@ -358,8 +365,8 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn may_connect(&self, account: &Account, client_id: Option<&str>, source: SourceAddress) -> ConnectPermission {
-        self.authorize_with(account, &PermissionRequest::connect(client_id, source), |allowed, by, _| {
-            match (allowed, by) {
+        self.authorize_with(account, &PermissionRequest::connect(client_id, source), |allowed, decided_by, _| {
+            match (allowed, decided_by) {
                 (true, _) => ConnectPermission::Allowed,
                 (false, BLOCK_RULE) => ConnectPermission::Blocked,
                 (false, _) => ConnectPermission::Denied,
@@ -367,18 +374,21 @@ impl rollcall_contracts::Admission for Admission {
         })
     }
 
-    fn is_action_allowed(&self, account: &Account, asked: &PermissionRequest<'_>) -> bool {
-        self.authorize_with(account, asked, |allowed, _, _| allowed)
+    fn is_action_allowed(&self, account: &Account, request: &PermissionRequest<'_>) -> bool {
+        self.authorize_with(account, request, |allowed, _, _| allowed)
     }
 
     fn with_policies(&self, policies: &[rollcall_cluster::Policy]) -> rollcall_contracts::PermissionCheck<'_> {
         self.permission_check(policies)
     }
 
-    fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation {
-        let explanation =
-            |allowed, by, rule: Option<&str>| Explanation { allowed, decided_by: by, rule: rule.map(str::to_owned) };
-        self.authorize_with(account, asked, explanation)
+    fn explain(&self, account: &Account, request: &PermissionRequest<'_>) -> Explanation {
+        let explanation = |allowed, decided_by, rule: Option<&str>| Explanation {
+            allowed,
+            decided_by,
+            rule: rule.map(str::to_owned),
+        };
+        self.authorize_with(account, request, explanation)
     }
 
     fn account_exists(&self, account: &Account) -> bool {
@@ -405,8 +415,11 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn charge(&self, n: u32) -> Result<(), QuotaRefusal> {
-        let lease = self.lease.as_ref();
-        if lease.is_some_and(|lease| self.messages.is_limited() && lease.serving().is_none()) {
+        // Without a lease, this node's share of the limit may have been given to other nodes.
+        if let Some(lease) = &self.lease
+            && self.messages.is_limited()
+            && lease.serving().is_none()
+        {
             self.metrics.limited_messages.increment(1);
             return Err(QuotaRefusal::NoGrant);
         }
@@ -451,8 +464,8 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn admit(&self, packet: RateLimitedPacket) -> Result<(), QuotaRefusal> {
-        let place = packet as usize;
-        let Err(refusal) = self.packets[place].charge(1) else { return Ok(()) };
+        let index = packet as usize;
+        let Err(refusal) = self.packets[index].charge(1) else { return Ok(()) };
 
         // The packets of connected clients have waited during a pause, and arrive at once. No CONNECT has waited.
         let may_have_waited = matches!(packet, RateLimitedPacket::Subscribes | RateLimitedPacket::Unsubscribes);
@@ -460,7 +473,7 @@ impl rollcall_contracts::Admission for Admission {
             return Ok(());
         }
 
-        self.metrics.limited_packets[place].increment(1);
+        self.metrics.limited_packets[index].increment(1);
         Err(refusal)
     }
 

@@ -38,6 +38,7 @@ impl AutoSubscriber {
         if missing.is_empty() {
             return Ok(());
         }
+
         // Boxed, so that a CONNECT without rules has a smaller future.
         let results = Box::pin(self.subscriber.subscribe(connection, missing.clone())).await;
         let mut denied = Vec::new();
@@ -49,6 +50,7 @@ impl AutoSubscriber {
                 SubscribeResult::InvalidCondition { .. } => "invalid",
                 SubscribeResult::Refused(_) => return Err(ConnectRefusal::Unavailable),
             };
+
             Metrics::record_auto_subscriptions(outcome, 1);
             if result == SubscribeResult::Refused(ReasonCode::NotAuthorized) {
                 denied.push(subscription);
@@ -57,6 +59,7 @@ impl AutoSubscriber {
                 tracing::debug!(?client_id, ?filter, reason = outcome, "skipped an auto-subscription");
             }
         }
+
         // These come last, so that they displace no allowed subscription at a limit.
         let results = Box::pin(self.subscriber.subscribe_suspended(connection, denied)).await;
         if results.contains(&SubscribeResult::Refused(ReasonCode::UnspecifiedError)) {
@@ -65,7 +68,8 @@ impl AutoSubscriber {
         Ok(())
     }
 
-    /// A filter that a resumed session already has is left alone: the client may have chosen its options.
+    /// Returns the subscriptions that the rules give this client and its session lacks. A filter that a resumed session
+    /// already has is left alone, because the client may have chosen its options.
     fn missing_subscriptions(&self, connection: &Connection) -> Vec<Subscription> {
         let rules = self.rules.load();
         if rules.is_empty() {
@@ -76,13 +80,16 @@ impl AutoSubscriber {
             username: &connection.account.username,
             certificate: connection.account.certificate.as_deref(),
         });
-        let too_large = subscriptions.extract_if(.., |one| !self.fits_topic_limits(&one.filter)).count();
+
+        let too_large =
+            subscriptions.extract_if(.., |subscription| !self.fits_topic_limits(&subscription.filter)).count();
         Metrics::record_auto_subscriptions("invalid", skipped + too_large);
         if skipped + too_large > 0 {
             let (client_id, count) = (connection.client_id.as_str(), skipped + too_large);
             tracing::debug!(?client_id, count, "skipped auto-subscriptions whose filter is invalid for this client");
         }
-        subscriptions.retain(|one| !self.subscriptions.contains(&connection.session, &one.filter));
+
+        subscriptions.retain(|subscription| !self.subscriptions.contains(&connection.session, &subscription.filter));
         subscriptions
     }
 

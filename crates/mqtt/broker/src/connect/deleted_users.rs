@@ -15,9 +15,8 @@ impl Connector {
         details: impl Fn() -> ClaimDetails,
     ) -> Result<ClaimGranted, ClaimError> {
         let result = self.coordinator.claim(client_id, &details).await;
-        if result == Err(ClaimError::OtherAccount)
-            && Box::pin(self.free_id_of_deleted_user(client_id)).await == Some(true)
-        {
+
+        if result == Err(ClaimError::OtherAccount) && Box::pin(self.free_id_of_deleted_user(client_id)).await {
             return self.store.claim(details()).await;
         }
         result
@@ -25,19 +24,25 @@ impl Connector {
 
     /// Frees a client id that is bound only by the session of a deleted user. Returns true if the claim should be
     /// retried.
-    async fn free_id_of_deleted_user(&self, client_id: &ClientId) -> Option<bool> {
-        let holder = self.store.last_claim(client_id.clone()).await.ok()??;
+    async fn free_id_of_deleted_user(&self, client_id: &ClientId) -> bool {
+        let Ok(Some(holder)) = self.store.last_claim(client_id.clone()).await else { return false };
         if holder.online() || self.admission.last_deletion(&holder.username).is_none() {
-            return Some(false);
+            return false;
         }
-        let session = self.inboxes.find_session(client_id).await.ok()?;
-        if session.is_some_and(|session| {
-            *session.username == *holder.username && !self.admission.belongs_to_deleted_user(&session)
-        }) {
-            return Some(false);
+
+        // A user of that name was deleted, but the session may belong to a newer user with the same name.
+        let Ok(session) = self.inboxes.find_session(client_id).await else { return false };
+        if let Some(session) = session
+            && *session.username == *holder.username
+            && !self.admission.belongs_to_deleted_user(&session)
+        {
+            return false;
         }
-        // Retry even if this write changes nothing, because the background check may have freed the id first.
-        self.store.record_session_expiry(client_id, holder.epoch, 0).ok()?.await.ok().map(|_| true)
+
+        // Expiring the session frees the id. Retry even if this write changes nothing, because the background check may
+        // have freed the id first.
+        let Ok(committed) = self.store.record_session_expiry(client_id, holder.epoch, 0) else { return false };
+        committed.await.is_ok()
     }
 
     /// Deletes the client's inbox if it belongs to a deleted user. Claims and inboxes compare users only by name.

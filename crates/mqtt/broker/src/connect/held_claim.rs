@@ -23,7 +23,9 @@ const DETACH_DELAY_MAX: Duration = Duration::from_millis(250);
 /// stays if the session resumes, because the claim has cancelled the previous connection's will in its favor.
 pub(super) fn will_discarding_reason(request: &ConnectRequest) -> Option<DisconnectReason> {
     let will = request.will.as_ref()?;
-    (will.delay_s == 0 || request.clean_start).then_some(DisconnectReason::Normal)
+    let replaces_delayed_will = will.delay_s > 0 && !request.clean_start;
+
+    if replaces_delayed_will { None } else { Some(DisconnectReason::Normal) }
 }
 
 /// A granted claim that no connection holds yet. Dropping it releases the claim.
@@ -41,7 +43,7 @@ pub struct HeldClaim {
     connection: Arc<Connection>,
     session_present: bool,
     released: bool,
-    /// Replaces the default reason until the CONNECT is accepted.
+    /// The release reason on drop until the CONNECT is accepted, so that a rejected CONNECT publishes no will.
     drop_reason: Option<DisconnectReason>,
     late_wills: Option<Arc<PreviousWills>>,
     own_will: Option<OwnWill>,
@@ -71,21 +73,27 @@ impl Connector {
         self.expiries.untrack(connection);
         self.access.logins.keep_offline(connection);
         self.registry.unregister(connection);
+
         let end = Some(ConnectionEnd { at_ms: wall_clock().unix_ms(), reason: reason.name().to_owned() });
         self.closed.record(&connection.client_id, ConnectionRecord { end, ..connection.describe() });
+
         let detached = self.sessions.detach_from_inbox(&connection.session, false);
         self.sessions.detach_connection(connection);
+
         self.update_online_gauge();
         Metrics::record_disconnect(reason);
         tracing::debug!(client_id = %connection.client_id, epoch = %connection.epoch, ?reason, "connection ended");
+
         if !connection.needs_release() {
             return None;
         }
+
         if let Some(expiry_s) = connection.session.changed_expiry_s() {
             // Record the session expiry before releasing the claim, so that the release uses the right value. If this
             // write fails, the client id only stays reserved longer than necessary.
             let _ = self.store.record_session_expiry(&connection.client_id, connection.epoch, expiry_s);
         }
+
         let released = self.release_after_messages(connection, reason);
         let Some(detached) = detached else { return Some(released) };
         // Wait until the inbox is detached, so that a client that sees the socket close and reconnects is not sent
@@ -98,20 +106,28 @@ impl Connector {
 
     /// Releases the claim so that the will follows the messages that still wait to be routed.
     fn release_after_messages(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> RecordFuture {
-        let (client_id, epoch) = (connection.client_id.clone(), connection.epoch);
-        let routed = self.unrouted.pending(Some(&client_id)).filter(|_| !Mutant::ReleaseBeforeRouting.is_on());
-        // A claim can be dropped after its runtime.
-        let Some(routed) = routed.filter(|_| Handle::try_current().is_ok()) else {
+        let client_id = connection.client_id.clone();
+        let epoch = connection.epoch;
+        let Some(routed) = self.unrouted.pending(Some(&client_id)) else {
             return self.store.release(client_id, epoch, reason);
         };
+
+        // Waiting needs a runtime, but a claim can be dropped after its runtime has shut down.
+        if Mutant::ReleaseBeforeRouting.is_on() || Handle::try_current().is_err() {
+            return self.store.release(client_id, epoch, reason);
+        }
+
         if !reason.triggers_will() {
-            // A further delay could let a quick reconnect publish the discarded will. Only the socket's close waits.
+            // The client has discarded its will. If the release waited, a quick reconnect would count as a takeover and
+            // publish that will. So release at once, and delay only the socket's close.
             let released = self.store.release(client_id, epoch, reason);
             return Box::pin(async move {
                 let _ = timeout(ROUTING_TIMEOUT, routed).await;
                 released.await
             });
         }
+
+        // The release publishes the will. It runs in a task, because the caller may drop the returned future.
         let store = self.store.clone();
         let task = self.unrouted.tasks.spawn(async move {
             let _ = timeout(ROUTING_TIMEOUT, routed).await;
@@ -126,8 +142,11 @@ impl Connector {
     }
 }
 
+/// Makes the connection's waiting messages go to every node that may have a subscriber, without a lookup.
 fn cancel_lookup_waits(connection: &Connection) {
-    if let Some(waits) = connection.lookup_waits.lock().as_ref().filter(|_| !Mutant::ReleaseBeforeRouting.is_on()) {
+    if let Some(waits) = connection.lookup_waits.lock().as_ref()
+        && !Mutant::ReleaseBeforeRouting.is_on()
+    {
         waits.cancel();
     }
 }
@@ -176,7 +195,8 @@ impl HeldClaim {
     }
 
     pub(super) fn with_wills(mut self, own: Option<OwnWill>, late: Option<Arc<PreviousWills>>) -> Self {
-        (self.own_will, self.late_wills) = (own, late);
+        self.own_will = own;
+        self.late_wills = late;
         self
     }
 
@@ -223,18 +243,24 @@ impl HeldClaim {
         if is_disconnect {
             self.record_waiting_disconnect();
         }
+
         let routed = self.connector.unrouted.pending(Some(&connection.client_id));
-        if let Some(routed) = routed.filter(|_| is_disconnect || connection.session.has_inbox()) {
-            cancel_lookup_waits(connection);
-            let limit = async {
-                sleep(DETACH_DELAY_MAX).await;
-                if connection.closing_with_commits.get().is_some() {
-                    // An overdue takeover requests a close, because the release must precede its claim.
-                    connection.close_requested().await;
-                }
-            };
-            select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(limit)).await;
+        let Some(routed) = routed else { return };
+        if !is_disconnect && !connection.session.has_inbox() {
+            return;
         }
+
+        cancel_lookup_waits(connection);
+        let give_up = async {
+            sleep(DETACH_DELAY_MAX).await;
+
+            // Retained messages that wait for their commit get more time, unless an overdue takeover requests a close:
+            // the release must precede its claim.
+            if connection.closing_with_commits.get().is_some() {
+                connection.close_requested().await;
+            }
+        };
+        select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(give_up)).await;
     }
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.

@@ -134,34 +134,44 @@ impl InboxAttacher {
             request.attach_params.session_expiry_s = 0;
             return Ok(None);
         };
+
         let has_messages = committed.attached.next > committed.attached.first;
         self.start_delivery(self.create_session(committed, request, granted), released, has_messages).await.map(Some)
     }
 
+    /// Commits the attach in the client's inbox group. Returns `None` if the session needs no inbox, or the group is
+    /// full.
     async fn commit_attach(
         &self,
         request: &SessionRequest,
         granted: &ClaimGranted,
         incarnation: Incarnation,
     ) -> Result<Option<(CommittedAttach, ReceiptRelease)>, ConnectRefusal> {
+        // A session is identified by the epoch of the claim that began it.
         let Some(session) = granted.session else { return Ok(None) };
         let is_new = session == granted.epoch;
-        if let Some(earlier) = self.registry.session(&request.client_id) {
-            drop(self.sessions.detach_from_inbox(&earlier, is_new));
+
+        // The client's previous connection on this node may still be attached. A new session also ends its inbox.
+        if let Some(previous_session) = self.registry.session(&request.client_id) {
+            drop(self.sessions.detach_from_inbox(&previous_session, is_new));
         }
         if is_new && request.attach_params.session_expiry_s == 0 {
             return Ok(None);
         }
+
         let group = self.inboxes.log().map(|log| log.group_of(&request.client_id));
         let readers =
             group.and_then(|group| self.inboxes.groups.get(&group)).ok_or(ConnectRefusal::SessionsUnavailable)?;
         if self.config.filter_at_delivery {
             readers.link.require_read_checks(incarnation);
         }
+
+        // The previous detach must be proposed before this attach.
         self.sessions.await_detach(&request.client_id).await;
-        if let Some(room) = readers.link.log.wait_for_capacity(readers.link.id) {
-            room.await;
+        if let Some(capacity) = readers.link.log.wait_for_capacity(readers.link.id) {
+            capacity.await;
         }
+
         let Some((mut attached, suspended)) =
             readers.link.attach(request, granted.epoch, session, incarnation, &self.session_tasks).await?
         else {
@@ -169,51 +179,70 @@ impl InboxAttacher {
             self.metrics.record_loss(Loss::of_client(LossReason::SessionNotStored, &request.client_id), 1);
             return Ok(None);
         };
+
         self.session_events.report_ended_inboxes(attached.ended.take().into_iter().collect());
         let link = InboxLink { session, ..InboxLink::new(readers.link.clone(), attached.attachment, incarnation) };
+
         // An earlier connection may have ended before it released the receipts of its accepted QoS 2 messages.
-        let released = (!attached.awaiting_pubrel.is_empty()).then(|| {
-            let (log, client_id) = (readers.link.log.clone(), request.client_id.clone());
-            let receipts = Receipts { log, client_id, epoch: granted.epoch, incarnation };
-            receipts.release(&self.exporter.receipt_groups(readers.link.id), &attached.awaiting_pubrel)
-        });
+        let released = if attached.awaiting_pubrel.is_empty() {
+            None
+        } else {
+            let receipts = Receipts {
+                log: readers.link.log.clone(),
+                client_id: request.client_id.clone(),
+                epoch: granted.epoch,
+                incarnation,
+            };
+            Some(receipts.release(&self.exporter.receipt_groups(readers.link.id), &attached.awaiting_pubrel))
+        };
+
         Ok(Some((CommittedAttach { readers: readers.clone(), link, attached, suspended }, released)))
     }
 
     /// Announces the session's routes and reads its first messages.
     async fn start_delivery(
         &self,
-        open: AttachedInbox,
+        inbox: AttachedInbox,
         released: ReceiptRelease,
         has_messages: bool,
     ) -> Result<AttachedInbox, ConnectRefusal> {
         if OptionFuture::from(released).await == Some(false) {
             return Err(ConnectRefusal::Unavailable);
         }
-        if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce_session(&open.session)).flatten() {
-            let _ = timeout(ANNOUNCE_TIMEOUT, known).await;
+
+        // QoS 0 messages bypass the inbox, so the other nodes must learn that the session is now here.
+        if inbox.is_subscribed
+            && let Some(announced) = self.subscriptions.announce_session(&inbox.session)
+        {
+            let _ = timeout(ANNOUNCE_TIMEOUT, announced).await;
         }
-        // The session has no connection yet, so it drops the old wills that this node reads now.
+
+        // If this node lags behind the presence feed, the session's routes could match wills that are long outdated.
+        // Read those wills now: the session has no connection yet, so it drops them.
         let catch_up = &self.feed_catch_up;
-        if open.has_filter_without_pattern && !catch_up.covers_all_routes() && catch_up.is_needed() {
+        if inbox.has_filter_without_pattern && !catch_up.covers_all_routes() && catch_up.is_needed() {
             catch_up.clone().run(CATCH_UP_TIMEOUT).await;
             self.retained.peer_flush.include_unread();
         }
+
         // Read the queued messages now, so that they follow the CONNACK immediately.
-        match has_messages {
-            true => drop(self.inbox_reader.read_pages(&open.readers, vec![open.session.clone()]).await),
-            false => open.session.retry_read(),
+        if has_messages {
+            drop(self.inbox_reader.read_pages(&inbox.readers, vec![inbox.session.clone()]).await);
+        } else {
+            inbox.session.retry_read();
         }
-        Ok(open)
+
+        Ok(inbox)
     }
 
     /// Creates and registers the local session for an attached inbox.
     fn create_session(
         &self,
-        CommittedAttach { readers, link, attached, suspended }: CommittedAttach,
+        committed: CommittedAttach,
         request: &SessionRequest,
         granted: &ClaimGranted,
     ) -> AttachedInbox {
+        let CommittedAttach { readers, link, attached, suspended } = committed;
         let AttachResult {
             attachment,
             index,
@@ -225,10 +254,11 @@ impl InboxAttacher {
             awaiting_pubrel: accepted,
             ..
         } = attached;
-        let whose = (self.registry.next_number(), request.client_id.clone(), request.username.clone());
+
+        let owner = (self.registry.next_number(), request.client_id.clone(), request.username.clone());
         let start = InboxStart { first, sent, unreported_max: UNREPORTED_MAX, accepted };
         let session = Arc::new(ClientSession::with_inbox(
-            whose,
+            owner,
             link,
             start,
             granted.epoch,
@@ -237,20 +267,27 @@ impl InboxAttacher {
         if !Mutant::InboxSessionNotifiesNoOwner.is_on() {
             session.revocations.start(&*self.store, &request.client_id, granted);
         }
+
+        // The inbox may hold QoS 0 messages from the offline period. Live ones must not overtake them.
         if self.config.queue_qos_0 && next > first {
             session.place_barrier_at(next);
         }
+
         let is_subscribed = !subscriptions.is_empty();
-        let has_filter_without_pattern =
-            subscriptions.iter().any(|one| IdPattern::of(request.client_id.as_str(), &one.filter).is_none());
+        let has_filter_without_pattern = subscriptions
+            .iter()
+            .any(|subscription| IdPattern::of(request.client_id.as_str(), &subscription.filter).is_none());
         if is_subscribed {
             let all = subscriptions.iter().map(Into::into).collect();
-            self.subscriptions.import(&session, all, |one| suspended.contains(&one.filter));
+            self.subscriptions.import(&session, all, |subscription| suspended.contains(&subscription.filter));
             self.limits.update_subscription_gauge();
         }
+
+        // Have the group's reader deliver this inbox's messages from now on.
         readers.link.last_seen_index.fetch_max(index.0, Ordering::SeqCst);
         readers.sessions.lock().insert(attachment, session.clone());
         readers.session_added.notify_one();
+
         subscriptions.retain(|subscription| subscription.retained.is_some());
         AttachedInbox {
             readers,
@@ -265,24 +302,30 @@ impl InboxAttacher {
 
     /// Resumes the pending delivery of retained messages once the connection is registered. Closes the connection
     /// instead if the inbox was lost in the meantime.
-    pub(super) fn finish_attach(&self, connection: &Arc<Connection>, open: &AttachedInbox) {
-        let Some(link) = open.session.inbox.as_ref().filter(|_| !open.session.has_ended()) else {
-            self.sessions.end(&connection.session);
-            connection.request_close(CloseReason::Takeover);
-            return;
+    pub(super) fn finish_attach(&self, connection: &Arc<Connection>, inbox: &AttachedInbox) {
+        let link = match &inbox.session.inbox {
+            Some(link) if !inbox.session.has_ended() => link,
+            _ => {
+                self.sessions.end(&connection.session);
+                connection.request_close(CloseReason::Takeover);
+                return;
+            }
         };
+
         // The client's permissions may have changed. The request of a suspended subscription waits until it resumes.
-        for stored in &open.pending_retained {
+        for stored in &inbox.pending_retained {
             let rollcall_types::Subscription { filter, qos, subscription_id, .. } = stored.into();
             if !connection.may_subscribe(&self.admission, &filter, qos)
-                && !self.subscriptions.is_suspended(&open.session, &filter)
+                && !self.subscriptions.is_suspended(&inbox.session, &filter)
             {
                 continue;
             }
+
             let RetainedOffset { partition, after } = stored.retained.clone().unwrap_or_default();
-            let from = after.map_or(RetainedPosition { partition, within: None }, |topic| {
-                RetainedPosition::after_topic(partition, &topic)
-            });
+            let from = match after {
+                Some(topic) => RetainedPosition::after_topic(partition, &topic),
+                None => RetainedPosition { partition, within: None },
+            };
             link.begin_retained_copy(&filter);
             self.retained.enqueue_request(connection, filter, qos, subscription_id, from);
         }
@@ -327,10 +370,13 @@ impl GroupLink {
             expects_import: false,
         };
         let proposed = self.log.propose(self.id, incarnation, Operation::Attach(Box::new(attach)));
+
+        // If this future is dropped during the wait, the guard still has the proposal and undoes the attach.
         let mut attaching =
             PendingAttach { proposed: Some(proposed), group: self.clone(), incarnation, expiry_s, tasks };
         let outcome = OptionFuture::from(attaching.proposed.as_mut()).await;
         attaching.proposed = None;
+
         match outcome {
             Some(Ok(Outcome::Attached(attached))) => Ok(Some((*attached, Vec::new()))),
             Some(Ok(Outcome::AttachedWithReadChecks(attached))) => {
@@ -350,8 +396,15 @@ impl GroupLink {
 
 impl Drop for PendingAttach<'_> {
     fn drop(&mut self) {
-        let Some(proposed) = self.proposed.take().filter(|_| Handle::try_current().is_ok()) else { return };
-        let (group, incarnation, expiry_s) = (self.group.clone(), self.incarnation, self.expiry_s);
+        let Some(proposed) = self.proposed.take() else { return };
+        if Handle::try_current().is_err() {
+            return;
+        }
+
+        let group = self.group.clone();
+        let incarnation = self.incarnation;
+        let expiry_s = self.expiry_s;
+
         // The task ends with the serving term at the latest, and the group's queue bounds the number of such tasks.
         self.tasks.spawn(async move {
             if let Ok(

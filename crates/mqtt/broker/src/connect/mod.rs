@@ -1,5 +1,25 @@
-//! The CONNECT path: authorize the client, take its connect lock, claim the client id, resume or create the session,
-//! check that this node still holds its lease, and add the subscriptions of auto-subscription rules.
+//! The CONNECT path. A *claim* is the replicated record that gives a client id to one connection. Each new claim gets
+//! a higher *epoch*, which ends the previous claim on whichever node holds it. A node may serve its claims only while
+//! it holds its *lease*; an *incarnation* is one uninterrupted period in which it does.
+//!
+//! `Connector::admit_and_claim` runs the steps that change nothing in the cluster:
+//!
+//! 1. Reject the client if the node is draining, has no lease or is overloaded.
+//! 2. Check the rate limits, the credentials and the permissions (`authorize/`).
+//! 3. Wait for a slot, which limits the CONNECTs that write to Raft at one time (`overload/`).
+//!
+//! `Connector::claim_and_register` runs the others:
+//!
+//! 4. Take the client id's connect lock, so that this node handles one CONNECT per id at a time.
+//! 5. Commit the claim, after the previous connection has finished its packets (`takeover.rs`).
+//! 6. Repeat the checks whose data may have changed since the login.
+//! 7. Attach a persistent session to its *inbox*, the replicated queue of its messages (`inbox.rs`).
+//! 8. Wait for the wills of the client's previous connections (`wills/reconnect.rs`).
+//! 9. Create the session and the connection, register them, and close the connection that they replace.
+//! 10. Check that the node still holds the same lease.
+//!
+//! The auto-subscriptions follow (`auto_subscribe.rs`), and then the caller sends the CONNACK. From step 5 on, a guard
+//! releases the claim if a step fails or the future is dropped (`held_claim.rs`).
 
 pub(crate) mod authorize;
 pub(crate) mod auto_subscribe;
@@ -26,7 +46,7 @@ use crate::{
         Connection, ConnectionParams,
         expiry::{CredentialExpiries, SLEEP_MAX},
         peer::Peer,
-        registry::{RegisterError, Registry},
+        registry::{ConnectLock, RegisterError, Registry},
         sockets::Sockets,
     },
     delivery::{LocalDelivery, publisher_queues::PublisherQueues, shared::SharedDispatcher},
@@ -86,6 +106,7 @@ pub struct Connector {
 struct AuthorizedConnect {
     request: ConnectRequest,
     account: Arc<Account>,
+    /// True if the client id had a device identity at the login.
     has_identity: bool,
     peer: SocketAddr,
     incarnation: Incarnation,
@@ -140,19 +161,19 @@ impl Connector {
     /// Closes connections whose credentials expire, for as long as it is polled. Run only one call at a time.
     pub async fn watch_credential_expiry(self: Arc<Self>) {
         loop {
-            let (due, left) = self.expiries.take_expired(self.lease.now());
-            for connection in due {
+            let (expired, until_next) = self.expiries.take_expired(self.lease.now());
+            for connection in expired {
                 tracing::debug!(client_id = %connection.client_id, "closing a connection whose credentials have expired");
                 connection.request_close(CloseReason::AuthenticationExpired);
             }
-            let next = async {
-                match left {
-                    Some(left) => sleep(left.min(SLEEP_MAX)).await,
+            let next_expiry = async {
+                match until_next {
+                    Some(until_next) => sleep(until_next.min(SLEEP_MAX)).await,
                     None => pending().await,
                 }
             };
             tokio::select! {
-                () = next => {}
+                () = next_expiry => {}
                 () = self.expiries.earliest_changed.notified() => {}
             }
         }
@@ -171,13 +192,13 @@ impl Connector {
         self.connect_with_account(request, peer, None, &RejectionReason::default()).await
     }
 
-    /// Works like [`Connector::connect`]. If `proved` is set, enhanced authentication has already verified the user and
+    /// Works like [`Connector::connect`]. If `verified` is set, enhanced authentication has already verified the user and
     /// charged the connect rate. `rejection` receives the cause of a failed login.
     pub async fn connect_with_account(
         self: &Arc<Self>,
         request: ConnectRequest,
         peer: impl Into<Peer>,
-        proved: Option<VerifiedAccount>,
+        verified: Option<VerifiedAccount>,
         rejection: &RejectionReason,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let peer = peer.into();
@@ -186,9 +207,11 @@ impl Connector {
             let result = tracing::field::Empty;
             tracing::info_span!(target: trace::TRACE, "CONNECT", otel.kind = "server", messaging.client.id = client, result)
         });
+
         let deadline = Instant::now() + Duration::from_millis(self.config.connect_deadline_ms);
-        let admitted = self.admit_and_claim(request, &peer, proved, rejection, deadline).instrument(span.clone());
+        let admitted = self.admit_and_claim(request, &peer, verified, rejection, deadline).instrument(span.clone());
         let result = timeout_at(deadline, admitted).await.unwrap_or(Err(ConnectRefusal::Unavailable));
+
         span.record("result", result.as_ref().map_or_else(|refusal| refusal.name(), |_| "accepted"));
         match &result {
             Ok(_) => self.metrics.connects_accepted.increment(1),
@@ -197,48 +220,64 @@ impl Connector {
         result
     }
 
+    /// Runs steps 1 to 3 of the module comment, and then the remaining steps in the slot.
     async fn admit_and_claim(
         self: &Arc<Self>,
         mut request: ConnectRequest,
         from: &Peer,
-        proved: Option<VerifiedAccount>,
+        verified: Option<VerifiedAccount>,
         rejection: &RejectionReason,
         deadline: Instant,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let peer = from.address;
         self.authorizer.drop_reserved_will(&mut request, peer);
+
+        // Step 1: These checks are cheap, so they come before any password is hashed.
         if self.sockets.is_draining() {
             return Err(ConnectRefusal::ShuttingDown);
         }
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
         let capacity = self.overload.check(&request, from).await?;
+
+        // Step 2: Users and policies may change during the login. The version lets step 9 detect that.
         let access_version = self.admission.access_version();
         let _unregistered = self.access.logins.begin();
-        let login = Box::pin(self.authorizer.admit(&request, from, proved, rejection));
+        let login = Box::pin(self.authorizer.admit(&request, from, verified, rejection));
         let (account, has_identity, _in_flight) = self.overload.authenticate(login).await.inspect_err(|refusal| {
             if matches!(refusal, ConnectRefusal::Busy | ConnectRefusal::RateExceeded) {
                 self.registry.activity.record_rejected_login();
             }
         })?;
+
+        // The login may carry rules that rewrite the client's messages. They also apply to its will.
         if let Some(will) = &mut request.will
             && let Some(modifiers) = Modifiers::of(&account, &request.client_id, peer.ip())
             && let Some(modified) = modifiers.rewrite_message(&will.message)
         {
             will.message = modified;
         }
+
+        // Step 3: `claim` starts only when it has a slot. Its large futures are allocated then, so that a waiting
+        // CONNECT stays small.
         let authorized = AuthorizedConnect { request, account, has_identity, peer, incarnation, access_version };
         let committed = Notify::new();
-        // The large future is allocated only in its turn, so that a waiting CONNECT stays small.
         let claim = async {
+            // A drain may have begun during the wait for the slot.
             if self.sockets.is_draining() {
                 return Err(ConnectRefusal::ShuttingDown);
             }
+
             let held = Box::pin(self.claim_and_register(authorized, rejection, &committed)).await?;
-            Box::pin(self.auto_subscriber.subscribe(held.connection())).await.map(|()| held.with_drop_reason(None))
+            Box::pin(self.auto_subscriber.subscribe(held.connection())).await?;
+
+            // The CONNECT is accepted, so from now on a lost connection publishes its will.
+            Ok(held.with_drop_reason(None))
         };
         self.overload.admit(&capacity, deadline, committed.notified(), claim).await
     }
 
+    /// Runs steps 4 to 10 of the module comment. Notifies `committed` after the last write to Raft, which frees the
+    /// slot for another CONNECT.
     async fn claim_and_register(
         self: &Arc<Self>,
         authorized: AuthorizedConnect,
@@ -246,90 +285,94 @@ impl Connector {
         committed: &Notify,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let AuthorizedConnect { request, account, has_identity, peer, incarnation, access_version } = authorized;
-        let turn = self.registry.acquire_connect_lock(&request.client_id, self.config.client_connects_waiting).await;
-        let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
-        let (client_id, keep_alive_s, protocol) = (request.client_id.clone(), request.keep_alive_s, request.protocol);
-        // Check the takeover limit under the client id's connect lock, so that two CONNECTs never see the same count. A
-        // takeover is counted after the claim, because only the claim reveals an existing connection on another node.
-        let takeovers_max = self.config.client_takeovers_per_minute;
-        if self.takeovers.is_exhausted(&client_id, takeovers_max, self.lease.now()) {
-            self.metrics.record_limit_hit("client_takeovers_per_minute");
-            self.log_contention(&client_id, peer);
-            return Err(ConnectRefusal::Flapping);
-        }
+
+        // Step 4: Take the connect lock. It also keeps two CONNECTs from seeing the same count of takeovers.
+        let connect_lock = self
+            .registry
+            .acquire_connect_lock(&request.client_id, self.config.client_connects_waiting)
+            .await
+            .map_err(|_| ConnectRefusal::Busy)?;
+        let client_id = request.client_id.clone();
+        self.check_takeover_limit(&client_id, peer)?;
+
+        // Step 5: Commit the claim.
         let mut session_request = SessionRequest::from_connect(&request, &account, peer.ip());
         let claimed_at = self.lease.now();
         let granted = self.claim(&client_id, || self.claim_details(&request, &account, peer)).await;
         let granted = granted.map_err(refusal_for_claim_error)?;
-        let previous_wills =
-            self.wills.previous_wills(&client_id, &granted, request.will.as_ref(), request.session_expiry_s > 0);
-        let (own_will, discard) = (OwnWill::of(&request), will_discarding_reason(&request));
+
+        // The request holds the password and the will's payload. Keep only what the later steps need.
+        let is_persistent = request.session_expiry_s > 0;
+        let previous_wills = self.wills.previous_wills(&client_id, &granted, request.will.as_ref(), is_persistent);
+        let own_will = OwnWill::of(&request);
+        let discard_reason = will_discarding_reason(&request);
+        let keep_alive_s = request.keep_alive_s;
+        let protocol = request.protocol;
         drop(request);
+
+        // Only the claim reveals a connection on another node, so a takeover cannot be counted earlier.
         if granted.displaced.is_some() {
-            self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
+            self.takeovers.admit(&client_id, self.config.client_takeovers_per_minute, self.lease.now());
         }
-        let fresh = UnattachedClaim::new(&*self.store, client_id.clone(), granted.epoch, discard);
-        self.authorizer.confirm_identity((&client_id, granted.epoch), &account, has_identity, rejection).await?;
-        if granted.session.is_some_and(|began| began != granted.epoch)
-            && self.admission.last_deletion(&account.username).is_some()
-        {
+
+        // Until a connection owns the claim, this guard releases it on an error or a cancellation.
+        let claim_guard = UnattachedClaim::new(&*self.store, client_id.clone(), granted.epoch, discard_reason);
+
+        // Step 6: The device identity may have been disabled since the login. The stored session may belong to a
+        // deleted user who had the same name.
+        self.authorizer.confirm_identity(&client_id, granted.epoch, &account, has_identity, rejection).await?;
+        if continues_earlier_session(&granted) && self.admission.last_deletion(&account.username).is_some() {
             Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
         }
+
+        // Step 7: Attach the inbox. This is the last write, so the next CONNECT may have the slot.
         let inbox = self.attacher.attach(&mut session_request, &granted, incarnation).await?;
-        let resumable = inbox.as_ref().map(|inbox| inbox.session.clone());
-        // Waiting for a will uses no CPU, so the next CONNECT may start.
+        let inbox_session = inbox.as_ref().map(|inbox| inbox.session.clone());
         committed.notify_one();
+
+        // Step 8: Subscribers must see an old "offline" will before this connection's "online" message. If the wills
+        // are late, the CONNECT continues and the client's publishes wait for them instead.
         let will_guard = previous_wills.guard();
         let late_wills = self.wills.wait_before_connack(previous_wills, &granted).await;
-        fresh.mark_attached();
+
         // There is no await from here on, so dropping the future cannot leak the claim.
+        claim_guard.mark_attached();
+
+        // Step 9: Create the session, unless the inbox has provided one.
         let number = self.registry.next_number();
         let is_clean = session_request.attach_params.session_expiry_s == 0;
-        let (session, goes_on) = self.sessions.resume_or_create(session_request, resumable, number, granted.epoch);
-        if is_clean && !goes_on {
+        let (session, uses_inbox_session) =
+            self.sessions.resume_or_create(session_request, inbox_session, number, granted.epoch);
+        if is_clean && !uses_inbox_session {
             session.revocations.start(&*self.store, &client_id, &granted);
         }
-        let session_present = goes_on && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
+
+        // A new inbox also provides a session, but the client must not be told that its old one is present.
+        let session_present = uses_inbox_session && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
         let read_checks = self.read_checks.select(&account, &session, session_present);
-        let connection = Arc::new(
-            Connection::new(
-                ConnectionParams {
-                    number,
-                    client_id,
-                    epoch: granted.epoch,
-                    incarnation,
-                    account,
-                    address: peer,
-                    protocol,
-                    session,
-                    keep_alive_s,
-                },
-                self.lease.clone(),
-                self.metrics.clone(),
-            )
-            .with_will_guard(will_guard)
-            .with_claim_time(granted.history.is_some().then_some(claimed_at))
-            .with_read_checks(read_checks),
-        );
-        let displaced = match turn.register(&connection, self.limits.connections_max()) {
-            Ok(displaced) => displaced,
-            Err(RegisterError::AlreadyEnded) => {
-                self.sessions.detach_connection(&connection);
-                return Err(ConnectRefusal::Displaced);
-            }
-            Err(RegisterError::LimitReached) => {
-                self.metrics.record_limit_hit("connections");
-                self.sessions.detach_connection(&connection);
-                let reason = discard.unwrap_or(DisconnectReason::QuotaExceeded);
-                drop(self.store.release(connection.client_id.clone(), granted.epoch, reason));
-                return Err(ConnectRefusal::TooManyConnections);
-            }
+        let claim_time = if granted.history.is_some() { Some(claimed_at) } else { None };
+        let params = ConnectionParams {
+            number,
+            client_id,
+            epoch: granted.epoch,
+            incarnation,
+            account,
+            address: peer,
+            protocol,
+            session,
+            keep_alive_s,
         };
-        self.update_online_gauge();
-        self.metrics.record_connect(self.registry.online_count());
-        self.expiries.track(&connection, &connection.account);
-        drop(turn);
-        close_replaced_connection(displaced);
+        let connection = Arc::new(
+            Connection::new(params, self.lease.clone(), self.metrics.clone())
+                .with_will_guard(will_guard)
+                .with_claim_time(claim_time)
+                .with_read_checks(read_checks),
+        );
+
+        let replaced = self.register(&connect_lock, &connection, discard_reason)?;
+        drop(connect_lock);
+        close_replaced_connection(replaced);
+
         // Permissions may have changed since the session's last connection, or since this CONNECT was authorized.
         if session_present || self.admission.access_version() != access_version {
             self.access.recheck(&connection);
@@ -337,17 +380,70 @@ impl Connector {
         if let Some(inbox) = inbox {
             self.attacher.finish_attach(&connection, &inbox);
         }
-        self.confirm_still_serving(connection, session_present, &granted, incarnation, discard)
-            .map(|held| held.with_wills(own_will, late_wills))
+
+        // Step 10: The lease may have ended, or a drain begun, during any of the waits above.
+        let held = self.confirm_still_serving(connection, session_present, &granted, incarnation, discard_reason)?;
+        Ok(held.with_wills(own_will, late_wills))
+    }
+
+    /// Rejects a client id that has been taken over too often in this minute. Call it under the id's connect lock.
+    fn check_takeover_limit(&self, client_id: &ClientId, peer: SocketAddr) -> Result<(), ConnectRefusal> {
+        if self.takeovers.is_exhausted(client_id, self.config.client_takeovers_per_minute, self.lease.now()) {
+            self.metrics.record_limit_hit("client_takeovers_per_minute");
+            self.log_contention(client_id, peer);
+            return Err(ConnectRefusal::Flapping);
+        }
+
+        Ok(())
+    }
+
+    /// Makes the connection the current one of its client id on this node, and returns the one that it replaces. On
+    /// failure, detaches the connection from its session and leaves no claim behind.
+    fn register(
+        &self,
+        connect_lock: &ConnectLock,
+        connection: &Arc<Connection>,
+        discard_reason: Option<DisconnectReason>,
+    ) -> Result<Option<Arc<Connection>>, ConnectRefusal> {
+        let replaced = match connect_lock.register(connection, self.limits.connections_max()) {
+            Ok(replaced) => replaced,
+            Err(RegisterError::AlreadyEnded) => {
+                // The claim ended while this CONNECT waited, so there is nothing to release.
+                self.sessions.detach_connection(connection);
+                return Err(ConnectRefusal::Displaced);
+            }
+            Err(RegisterError::LimitReached) => {
+                self.metrics.record_limit_hit("connections");
+                self.sessions.detach_connection(connection);
+
+                let reason = discard_reason.unwrap_or(DisconnectReason::QuotaExceeded);
+                drop(self.store.release(connection.client_id.clone(), connection.epoch, reason));
+                return Err(ConnectRefusal::TooManyConnections);
+            }
+        };
+
+        self.update_online_gauge();
+        self.metrics.record_connect(self.registry.online_count());
+        self.expiries.track(connection, &connection.account);
+        Ok(replaced)
     }
 
     /// Logs the addresses that compete for a client id, at most once a minute per id.
-    fn log_contention(&self, client_id: &ClientId, comes: SocketAddr) {
-        if self.contention_log_limit.admit(client_id, 1, self.lease.now()) {
-            let holds = self.registry.connection_of(client_id).map(|present| present.source.to_string());
-            let holds = holds.unwrap_or_else(|| "a client on another node".to_owned());
-            tracing::warn!(%client_id, %comes, holds, "two devices appear to share one client id and keep disconnecting each other");
+    fn log_contention(&self, client_id: &ClientId, new_address: SocketAddr) {
+        if !self.contention_log_limit.admit(client_id, 1, self.lease.now()) {
+            return;
         }
+
+        let holder = match self.registry.connection_of(client_id) {
+            Some(connection) => connection.source.to_string(),
+            None => "a client on another node".to_owned(),
+        };
+        tracing::warn!(
+            %client_id,
+            comes = %new_address,
+            holds = holder,
+            "two devices appear to share one client id and keep disconnecting each other"
+        );
     }
 
     /// Finishes a CONNECT whose connection is registered. Releases the claim instead if the node is draining, or the
@@ -358,26 +454,30 @@ impl Connector {
         session_present: bool,
         granted: &ClaimGranted,
         incarnation: Incarnation,
-        discard: Option<DisconnectReason>,
+        discard_reason: Option<DisconnectReason>,
     ) -> Result<HeldClaim, ConnectRefusal> {
         tracing::debug!(client_id = %connection.client_id, epoch = %granted.epoch, "claim granted");
         let held = HeldClaim::new(self.clone(), connection, session_present);
+
         if self.lease.has_ended(incarnation) {
             held.release(DisconnectReason::NodeLost);
             return Err(ConnectRefusal::LeaseLost);
         }
         if self.sockets.is_draining() {
-            held.release(discard.unwrap_or(DisconnectReason::ServerShutdown));
+            held.release(discard_reason.unwrap_or(DisconnectReason::ServerShutdown));
             return Err(ConnectRefusal::ShuttingDown);
         }
-        Ok(held.with_drop_reason(discard))
+
+        Ok(held.with_drop_reason(discard_reason))
     }
 
+    /// Builds what the claim stores. It includes the will, so that another node can publish it if this one fails.
     fn claim_details(&self, request: &ConnectRequest, account: &Account, peer: SocketAddr) -> ClaimDetails {
         let will = request.will.clone().map(|will| {
             let will = self.enricher.enrich_will(&request.client_id, account, will);
             self.wills.attach_owner(will, &request.client_id, account, peer.ip())
         });
+
         ClaimDetails {
             client_id: request.client_id.clone(),
             username: account.username.clone(),
@@ -390,6 +490,11 @@ impl Connector {
             will,
         }
     }
+}
+
+/// A session is identified by the epoch at which it began, so a new session has the epoch of this claim.
+fn continues_earlier_session(granted: &ClaimGranted) -> bool {
+    granted.session.is_some_and(|first_epoch| first_epoch != granted.epoch)
 }
 
 /// Closes a local connection that was taken over. A connection on another node learns of its takeover from the store.

@@ -31,27 +31,38 @@ impl ReadCheckSelector {
         }
     }
 
+    /// Returns the checks that each message must pass before it is sent to this client, or `None` if the check at
+    /// SUBSCRIBE is enough.
     pub(super) fn select(
         &self,
         account: &Account,
         session: &ClientSession,
         is_resumed: bool,
     ) -> Option<Arc<ReadChecks>> {
-        let filters = match &session.inbox {
+        let checks_every_topic = match &session.inbox {
             Some(link) => link.group.requires_read_checks.load(Ordering::SeqCst),
             None => self.filter_at_delivery,
         };
-        if filters {
+        if checks_every_topic {
             return Some(self.every_topic.clone());
         }
-        account.login.as_ref().map(|_| Arc::clone(if is_resumed { &self.resumed_login } else { &self.new_login }))
+
+        match account.login {
+            None => None,
+            Some(_) if is_resumed => Some(self.resumed_login.clone()),
+            Some(_) => Some(self.new_login.clone()),
+        }
     }
 }
 
 fn read_checks(resources: &Resources, shared: &Arc<SharedDispatcher>, scope: ReadCheckScope) -> Arc<ReadChecks> {
     let (shared, table) = (Arc::downgrade(shared), Arc::downgrade(&resources.subscriptions));
     let redispatch = move |Delivery { message, qos, group, .. }: &Delivery| {
-        if let (Some(shared), Some(group)) = (shared.upgrade(), group.as_ref().filter(|_| *qos > QoS::AtMostOnce)) {
+        // A shared subscription's message that this member may not read goes to another member, except at QoS 0.
+        if let Some(shared) = shared.upgrade()
+            && let Some(group) = group
+            && *qos > QoS::AtMostOnce
+        {
             shared.enqueue_orphan(
                 message,
                 UnservedGroup { group: group.clone(), tried: BTreeSet::new(), client_hash: 0 },

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use rollcall_contracts::{ClaimError, ClaimGranted, LeaseGate, PresenceStore};
 use rollcall_presence::{ClaimDetails, ReplacedClaim};
 use rollcall_session::CloseReason;
-use rollcall_types::{ClientId, DisconnectReason, Owner};
+use rollcall_types::{ClientId, DisconnectReason, Epoch, Owner};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -65,20 +65,26 @@ impl TakeoverCoordinator {
     }
 
     /// Claims the client id. Never returns [`ClaimError::Deferred`].
+    ///
+    /// While the partition defers the claim, this asks the owner of the current claim to finish its packets, and
+    /// retries. Once the owner is done, does not respond or has used up its time, it sends a claim that cannot be
+    /// deferred.
     pub(super) async fn claim(
         &self,
         client_id: &ClientId,
         details: &impl Fn() -> ClaimDetails,
     ) -> Result<ClaimGranted, ClaimError> {
-        let first = details();
-        self.wait_for_local_connection(&first).await;
-        let mut result = self.store.claim_or_defer(first, self.exempt_owners()).await;
-        let since = Instant::now();
+        let first_attempt = details();
+        self.wait_for_local_connection(&first_attempt).await;
+
+        let mut result = self.store.claim_or_defer(first_attempt, self.exempt_owners()).await;
+        let deferred_at = Instant::now();
         let mut is_overdue = false;
         while let Err(ClaimError::Deferred(holder)) = result {
-            let waited = since.elapsed();
+            let waited = deferred_at.elapsed();
             let must_wait = match holder {
-                // Even if an election has used up the time, the owner must learn that its packets are overdue.
+                // An election may have used up all the time. The owner still gets one request that declares its
+                // packets overdue, so that it processes those that it can.
                 Some(claim) if waited < DEFERRAL_MAX || !is_overdue => {
                     is_overdue = waited >= BACKLOG_TIMEOUT;
                     Box::pin(self.owner_needs_time(client_id, claim, is_overdue)).await
@@ -88,6 +94,7 @@ impl TakeoverCoordinator {
             if !must_wait {
                 return self.store.claim(details()).await;
             }
+
             sleep(waited.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX)).await;
             result = self.store.claim_or_defer(details(), self.exempt_owners()).await;
         }
@@ -102,21 +109,28 @@ impl TakeoverCoordinator {
         released
     }
 
-    /// One node's releases and claims are applied in order, so the release only has to be queued. The messages must be
-    /// routed, because an inbox rejects them after the will.
+    /// Lets the client's previous connection on this node finish its packets, for at most [`DEFERRAL_MAX`].
+    ///
+    /// One node's releases and claims are applied in order, so the previous release only has to be queued. The previous
+    /// messages must be routed, because an inbox rejects them after the will.
     async fn wait_for_local_connection(&self, claim: &ClaimDetails) {
-        let releasing = || self.releasing.lock().iter().find(|other| other.client_id == claim.client_id).cloned();
-        let Some(previous) = self.registry.connection_of(&claim.client_id).or_else(releasing) else {
+        let Some(previous) = self.find_local_connection(&claim.client_id) else {
+            // The connection is gone, but some of its messages may still wait to be routed.
             if let Some(routed) = self.unrouted.pending(Some(&claim.client_id)) {
                 let _ = Box::pin(timeout(DEFERRAL_MAX, routed)).await;
             }
             return;
         };
+
+        // The partition will reject the claim of another user, so the connection must not be disturbed.
         if claim.bind_account && previous.account.username != claim.username {
             return;
         }
-        // A cancelled CONNECT may have left a confirmation behind.
+
+        // A cancelled CONNECT may have left a confirmation behind. This call consumes it, so that the wait below gets
+        // a new one.
         previous.waiting.check_socket();
+
         let finished = async {
             if timeout(BACKLOG_TIMEOUT, self.wait_for_packets(&previous, false)).await.is_err() {
                 self.wait_for_packets(&previous, true).await;
@@ -126,20 +140,36 @@ impl TakeoverCoordinator {
         let _ = Box::pin(timeout(DEFERRAL_MAX, finished)).await;
     }
 
-    /// Spares the clients of a failed node the request and the second commit.
+    /// Returns the client's registered connection, or else the one that is being released right now.
+    fn find_local_connection(&self, client_id: &ClientId) -> Option<Arc<Connection>> {
+        if let Some(registered) = self.registry.connection_of(client_id) {
+            return Some(registered);
+        }
+
+        self.releasing.lock().iter().find(|connection| connection.client_id == *client_id).cloned()
+    }
+
+    /// Returns the owners for which a claim must not be deferred, because they recently failed to respond. This spares
+    /// the clients of a failed node the request and the second commit.
     fn exempt_owners(&self) -> Vec<Owner> {
         let Some(links) = self.peers.links.as_deref() else { return Vec::new() };
+
         let mut unresponsive = self.unresponsive.lock();
         unresponsive.retain(|owner, until| {
             let now = Instant::now();
+
+            // A failed node counts as live until its lease expires. Its exemption is renewed until then.
             if *until <= now && !links.is_reachable(owner.node) && links.live_peers().contains(&owner.node) {
                 *until = now + EXEMPTION_PERIOD;
             }
             *until > now
         });
+
         unresponsive.keys().copied().collect()
     }
 
+    /// Asks the owner of `claim` to prepare for the takeover. Returns true if it is not ready yet. An owner that does
+    /// not respond is not waited for, and becomes exempt.
     async fn owner_needs_time(&self, client_id: &ClientId, claim: ReplacedClaim, discard_backlog: bool) -> bool {
         let node = claim.owner.node;
         if self.peers.links.as_deref().is_some_and(|links| links.is_reachable(node)) {
@@ -150,6 +180,7 @@ impl TakeoverCoordinator {
                 _ => {}
             }
         }
+
         self.unresponsive.lock().insert(claim.owner, Instant::now() + EXEMPTION_PERIOD);
         false
     }
@@ -160,24 +191,35 @@ impl TakeoverCoordinator {
         if self.lease.current() != Some(claim.owner.incarnation) {
             return PeerReply::None;
         }
-        let connection = self.registry.connection_of(client_id).filter(|present| present.epoch == claim.epoch);
-        let is_leaving = || match &connection {
-            Some(connection) if self.registry.connection_of(client_id).is_some_and(|now| now.epoch == claim.epoch) => {
-                connection.waiting.has_disconnect()
-            }
-            _ => self.may_be_releasing(client_id),
-        };
+
+        let connection = self.registry.connection_of(client_id).filter(|current| current.epoch == claim.epoch);
         let flushed = async {
             if let Some(connection) = &connection {
                 self.wait_for_packets(connection, discard_backlog).await;
             }
-            if is_leaving() {
+
+            // The release must be committed before the new claim, or the takeover would publish a discarded will.
+            if self.is_disconnecting(client_id, claim.epoch, connection.as_deref()) {
                 return PeerReply::Unavailable;
             }
+
             OptionFuture::from(self.unrouted.pending(Some(client_id))).await;
             PeerReply::Flushed
         };
+
+        // `Unavailable` asks the new node for more time.
         timeout(ROUTING_TIMEOUT, flushed).await.unwrap_or(PeerReply::Unavailable)
+    }
+
+    /// Returns true if the claim of `epoch` is about to be released. `connection` held it when the request arrived.
+    fn is_disconnecting(&self, client_id: &ClientId, epoch: Epoch, connection: Option<&Connection>) -> bool {
+        if let Some(connection) = connection
+            && self.registry.connection_of(client_id).is_some_and(|current| current.epoch == epoch)
+        {
+            return connection.waiting.has_disconnect();
+        }
+
+        self.may_be_releasing(client_id)
     }
 
     /// A claim without a connection is being released, unless it belongs to a CONNECT in progress. After a DISCONNECT,
@@ -188,7 +230,7 @@ impl TakeoverCoordinator {
         !is_connecting || last_end.is_some_and(|end| end.reason == DisconnectReason::Normal.name())
     }
 
-    /// The caller sets the timeout.
+    /// Waits until the connection has processed all packets that have reached its socket. The caller sets the timeout.
     async fn wait_for_packets(&self, connection: &Arc<Connection>, is_overdue: bool) {
         let since = Instant::now();
         while self.expedite_packets(connection, is_overdue) {
@@ -196,17 +238,21 @@ impl TakeoverCoordinator {
         }
     }
 
-    /// Returns true if the connection may still have waiting packets.
+    /// Wakes the connection, so that it processes its waiting packets. Returns true if it may still have some.
     fn expedite_packets(&self, connection: &Arc<Connection>, is_overdue: bool) -> bool {
         let is_done = connection.waiting.check_socket() && connection.waiting.is_empty();
-        // A packet may wait for the routing of earlier ones. Later messages wait as usual, because the new CONNECT may
-        // still fail.
+
+        // A packet may wait behind earlier messages whose recipients are being looked up, so cancel those lookups.
+        // Later messages get a new token and wait as usual, because the new CONNECT may still fail.
         if let Some(waits) = connection.lookup_waits.lock().take() {
             waits.cancel();
         }
+
         if is_done {
             return false;
         }
+
+        // `set_overdue` returns true only once, so only one task is spawned.
         if is_overdue && !connection.waiting.is_empty() && connection.waiting.set_overdue() {
             // A DISCONNECT must be committed before the claim. Any other connection is left to the claim, but may now miss
             // a SUBACK, so it ends even if the new CONNECT fails.
@@ -217,6 +263,7 @@ impl TakeoverCoordinator {
                 connection.request_close(CloseReason::Takeover);
             });
         }
+
         connection.signals.wake();
         true
     }

@@ -104,19 +104,19 @@ impl Registry {
                         slot.connect_queue = Some(Box::default());
                         return Ok(ConnectLock::new(self.clone(), client_id.clone()));
                     }
-                    Some(connecting) => {
-                        connecting.waiting.retain(|next| !next.is_closed());
-                        if connecting.waiting.len() >= max {
+                    Some(queue) => {
+                        queue.waiting.retain(|sender| !sender.is_closed());
+                        if queue.waiting.len() >= max {
                             return Err(ConnectQueueFull);
                         }
-                        let (next, waiting) = oneshot::channel();
-                        connecting.waiting.push_back(next);
+                        let (sender, waiting) = oneshot::channel();
+                        queue.waiting.push_back(sender);
                         waiting
                     }
                 }
             };
-            if let Ok(turn) = waiting.await {
-                return Ok(turn);
+            if let Ok(lock) = waiting.await {
+                return Ok(lock);
             }
             // The sender is never dropped without sending the lock. If it were, the loop would queue again.
         }
@@ -127,9 +127,9 @@ impl Registry {
         let next = {
             let mut shard = self.shard(client_id).lock();
             let Some(slot) = shard.get_mut(client_id) else { return };
-            let Some(connecting) = &mut slot.connect_queue else { return };
-            connecting.ended_epoch = None;
-            let next = connecting.waiting.pop_front();
+            let Some(queue) = &mut slot.connect_queue else { return };
+            queue.ended_epoch = None;
+            let next = queue.waiting.pop_front();
             if next.is_none() {
                 slot.connect_queue = None;
                 if slot.is_empty() {
@@ -153,18 +153,22 @@ impl Registry {
     ) -> Result<Option<Arc<Connection>>, RegisterError> {
         let mut shard = self.shard(&connection.client_id).lock();
         let slot = shard.entry(connection.client_id.clone()).or_default();
-        let ended = slot.connect_queue.as_ref().and_then(|connecting| connecting.ended_epoch);
-        if ended.is_some_and(|ended| ended >= connection.epoch)
-            || slot.connection.as_ref().is_some_and(|present| present.epoch >= connection.epoch)
-        {
+
+        // While this CONNECT waited, its claim may have ended, or a later claim may have been registered.
+        let ended_epoch = slot.connect_queue.as_ref().and_then(|queue| queue.ended_epoch);
+        let has_ended = ended_epoch.is_some_and(|ended| ended >= connection.epoch);
+        let is_superseded = slot.connection.as_ref().is_some_and(|current| current.epoch >= connection.epoch);
+        if has_ended || is_superseded {
             return Err(RegisterError::AlreadyEnded);
         }
+
         if slot.connection.is_none() {
-            let one_more = |online: usize| (online < max).then(|| online + 1);
+            let increment_below_max = |online: usize| if online < max { Some(online + 1) } else { None };
             self.online
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_more)
+                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, increment_below_max)
                 .map_err(|_| RegisterError::LimitReached)?;
         }
+
         self.activity.record_connect(connection);
         Ok(slot.connection.replace(connection.clone()))
     }

@@ -121,15 +121,19 @@ impl OverloadControl {
         self.record_busy();
     }
 
-    /// Rejects a CONNECT before its credentials cost anything.
+    /// Rejects a CONNECT before its credentials cost anything, if the node has no capacity for the client.
     pub(crate) async fn check(&self, connect: &ConnectRequest, peer: &Peer) -> Result<CapacityRequest, ConnectRefusal> {
         if self.queue.is_congested() {
             return Err(self.record_busy());
         }
+
         let mut request =
             CapacityRequest { client_id: connect.client_id.clone(), uses_file: peer.uses_file, headroom: 0 };
         let claiming = self.claiming.load(SeqCst);
         let Err(refusal) = self.check_capacity(&request, claiming) else { return Ok(request) };
+
+        // The node is full. A client whose session has a large backlog may still use the headroom. Finding that out
+        // costs a query, so first check that the headroom is free.
         request.headroom = BACKLOG_HEADROOM;
         self.check_capacity(&request, claiming)?;
         if !connect.clean_start && Box::pin(self.has_backlog(&connect.client_id)).await {
@@ -143,20 +147,23 @@ impl OverloadControl {
         matches!(self.inboxes.find_session(client_id).await, Ok(Some(session)) if session.messages >= BACKLOG_MESSAGES_MIN)
     }
 
-    /// Runs an authentication. Those that wait for a hash or a service cannot be evicted, so they must leave sockets
-    /// for known devices.
+    /// Runs a login. A socket whose login waits for a password hash or an external service cannot be evicted. Once such
+    /// logins occupy half of the sockets before CONNACK, further ones get a short timeout, which only a fast login
+    /// meets.
     pub(crate) async fn authenticate<T>(
         &self,
         login: impl Future<Output = Result<T, ConnectRefusal>>,
     ) -> Result<T, ConnectRefusal> {
-        let (others, _counted) = (self.authenticating.fetch_add(1, SeqCst), Counted(&self.authenticating));
+        let others = self.authenticating.fetch_add(1, SeqCst);
+        let _counted = Counted(&self.authenticating);
         if others < self.handshakes_max() / 2 {
             return login.await;
         }
         timeout(CONGESTED_AUTHENTICATION_TIMEOUT, login).await.unwrap_or_else(|_| Err(self.record_busy()))
     }
 
-    /// Runs the claim of an authorized CONNECT in its turn, if it can finish by `deadline` and the client still fits.
+    /// Runs the claim of an authorized CONNECT once it has a slot, if it can finish by `deadline` and the client still
+    /// fits. The slot is freed early when `idle` resolves.
     pub(crate) async fn admit<T>(
         &self,
         request: &CapacityRequest,
@@ -165,14 +172,18 @@ impl OverloadControl {
         claim: impl Future<Output = Result<T, ConnectRefusal>>,
     ) -> Result<T, ConnectRefusal> {
         let checked = async {
-            let (others, _claiming) = (self.claiming.fetch_add(1, SeqCst), Counted(&self.claiming));
+            let others = self.claiming.fetch_add(1, SeqCst);
+            let _counted = Counted(&self.claiming);
             self.check_capacity(request, others)?;
             claim.await
         };
+
         let latest_start = deadline.checked_sub(CLAIM_ALLOWANCE).unwrap_or(deadline);
         self.queue.run(latest_start, idle, checked).await.unwrap_or_else(|| Err(self.record_busy()))
     }
 
+    /// Checks that open files and memory allow this client, in addition to the `claiming` CONNECTs that are ahead of
+    /// it.
     fn check_capacity(&self, request: &CapacityRequest, claiming: usize) -> Result<(), ConnectRefusal> {
         let is_full = |used: usize, max: usize| used + claiming >= max + request.headroom;
         let refusal = if request.uses_file && is_full(self.files.used(), self.files.capacity()) {
@@ -189,7 +200,8 @@ impl OverloadControl {
     /// Returns the usage and the limit of clients while memory is short.
     fn memory_shortage(&self) -> Option<(MemoryUsage, usize)> {
         let usage = self.memory.as_ref()?.usage()?;
-        Some((usage, self.memory_guard.lock().update(usage, self.registry.online_count())?))
+        let clients_max = self.memory_guard.lock().update(usage, self.registry.online_count())?;
+        Some((usage, clients_max))
     }
 
     fn record_busy(&self) -> ConnectRefusal {

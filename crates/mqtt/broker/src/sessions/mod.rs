@@ -84,16 +84,19 @@ impl Sessions {
         let now = self.lease.now();
         let inflight_limit = self.session_limits.inflight(&request.username, request.attach_params.inflight_limit);
         let params = AttachParams { inflight_limit, ..request.attach_params };
+
         if let Some(session) = resume
             && self.resume(&session, params, connection, epoch)
         {
             session.set_identity(request.identity);
             return (session, true);
         }
+
         let number = self.registry.next_number();
         let session = Arc::new(ClientSession::new(number, request.client_id, request.username));
         session.attach(connection, epoch, params, now);
         session.set_identity(request.identity);
+
         if let Some(earlier) = self.registry.put_session(&session) {
             self.end(&earlier);
         }
@@ -101,10 +104,11 @@ impl Sessions {
     }
 
     /// Attaches a connection to an existing session. Returns false if the session has ended.
-    fn resume(&self, session: &Arc<ClientSession>, terms: AttachParams, connection: u64, epoch: Epoch) -> bool {
-        if !session.attach(connection, epoch, terms, self.lease.now()) {
+    fn resume(&self, session: &Arc<ClientSession>, params: AttachParams, connection: u64, epoch: Epoch) -> bool {
+        if !session.attach(connection, epoch, params, self.lease.now()) {
             return false;
         }
+
         let other = self.registry.put_session(session).filter(|other| other.number != session.number);
         if let Some(other) = other {
             self.end(&other);

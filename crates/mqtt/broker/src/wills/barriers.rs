@@ -23,7 +23,7 @@ impl Wills {
             return;
         }
         let matching = self.subscriptions.matching_sessions(will, &IgnoreConditions, None, &NodeDelivery::plain());
-        let sessions = matching.sessions.iter().map(|one| one.session.clone());
+        let sessions = matching.sessions.iter().map(|matched| matched.session.clone());
         let waiting: Vec<_> = sessions
             .chain(self.subscriptions.members_with_inbox(&will.topic))
             .filter_map(|session| Some((session.unordered_qos_0(None)?, session)))
@@ -47,12 +47,17 @@ impl Wills {
     /// Sends a marker message to the nodes of a will's subscribers, and returns when no later message can overtake the
     /// will. The will must already be in its inboxes or, at QoS 0, queued for the other nodes.
     pub(super) async fn send_ordering_marker(&self, client_id: &ClientId, topic: &str, qos: QoS) {
-        if self.inboxes.log().is_none()
-            || (qos > QoS::AtMostOnce
-                && self.peers.plan_event_fan_out(topic, client_id, &IgnoreConditions).inboxes.is_empty())
+        if self.inboxes.log().is_none() {
+            return;
+        }
+
+        // A QoS 1 or 2 will can be overtaken only while it is in an inbox.
+        if qos > QoS::AtMostOnce
+            && self.peers.plan_event_fan_out(topic, client_id, &IgnoreConditions).inboxes.is_empty()
         {
             return;
         }
+
         for attempt in 0..MARKER_ATTEMPTS_MAX {
             if self.try_ordering_marker(client_id, topic, qos).await {
                 return;
@@ -67,8 +72,8 @@ impl Wills {
         let is_ordered_here = self.delivery.place_barriers(&marker);
         let nodes = self.peers.will_recipients(topic, client_id).nodes;
         let peers = nodes.into_iter().map(|node| (node, NodeDelivery::none())).collect();
-        let spread = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
-        let acks = self.peers.clone().publish(Arc::new(marker), spread).await.acks.await;
+        let fan_out = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
+        let acks = self.peers.clone().publish(Arc::new(marker), fan_out).await.acks.await;
         is_ordered_here && !acks.rejected
     }
 
@@ -78,27 +83,33 @@ impl Wills {
         if topic.is_empty() || !self.has_members_with_inbox(client_id, topic) {
             return;
         }
+
         if qos == QoS::AtMostOnce {
             // The will bypassed the inbox, but may wait behind a barrier on its member's node.
             return self.send_ordering_marker(client_id, topic, qos).await;
         }
+
         let marker = marker_for(topic, qos);
         self.delivery.place_barriers(&marker);
         let nodes = self.peer_client.links.as_ref().map(|links| links.live_peers()).unwrap_or_default();
         let peers = nodes.into_iter().map(|node| (node, NodeDelivery::none())).collect();
-        let spread = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
+        let fan_out = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
         // The streams keep the order. Waiting for acknowledgements would let any failed node delay the CONNACK.
-        drop(self.peers.clone().publish(Arc::new(marker), spread).await);
+        drop(self.peers.clone().publish(Arc::new(marker), fan_out).await);
     }
 
+    /// Returns true if a shared subscription on this topic has a member with a persistent session.
     fn has_members_with_inbox(&self, client_id: &ClientId, topic: &str) -> bool {
         let FanOut { local, peers, inboxes, .. } = self.peers.plan_event_fan_out(topic, client_id, &IgnoreConditions);
-        // The will may have gone to another member than this plan selects.
-        let on_nodes = peers.iter().flat_map(|(_, part)| &part.groups).chain(&local.groups);
-        inboxes.iter().any(|(_, to)| !to.shared.is_empty())
-            || on_nodes
-                .flat_map(|group| self.peers.member_destinations(group))
-                .any(|(destination, _)| matches!(destination, Destination::Inboxes(_)))
+        if inboxes.iter().any(|(_, recipients)| !recipients.shared.is_empty()) {
+            return true;
+        }
+
+        // The plan selects one member of each shared subscription, but the will may have gone to another one.
+        let groups_on_nodes = peers.iter().flat_map(|(_, delivery)| &delivery.groups).chain(&local.groups);
+        groups_on_nodes
+            .flat_map(|group| self.peers.member_destinations(group))
+            .any(|(destination, _)| matches!(destination, Destination::Inboxes(_)))
     }
 }
 

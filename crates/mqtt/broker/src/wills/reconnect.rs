@@ -65,6 +65,7 @@ impl PreviousWills {
 }
 
 impl Wills {
+    /// Collects what a new claim reveals about the wills of earlier connections. Does not wait.
     pub(crate) fn previous_wills(
         &self,
         client_id: &ClientId,
@@ -72,14 +73,7 @@ impl Wills {
         own_will: Option<&Will>,
         is_persistent: bool,
     ) -> PreviousWills {
-        let history = granted.history.clone().filter(|_| self.scale_out.has_filtered_feeds());
-        let reported = history.and_then(|history| {
-            let history = if Mutant::ReportedWillsIgnored.is_on() { Arc::default() } else { history };
-            let partition = self.store.local_claim_info(client_id, granted.epoch)?.partition;
-            let guard = FlushGuard::new(&self.progress, client_id, partition, &history);
-            let may_have_inbox = is_persistent || granted.session != Some(granted.epoch);
-            Some(ReportedWills { partition, history, guard, may_have_inbox })
-        });
+        let reported = self.reported_wills(client_id, granted, is_persistent);
         PreviousWills {
             client_id: client_id.clone(),
             epoch: granted.epoch,
@@ -89,6 +83,27 @@ impl Wills {
             claimed_at: Instant::now(),
             are_published: AtomicBool::new(false),
         }
+    }
+
+    /// Returns the wills that the claim lists, or `None` if this node reads whole feeds and must find them there.
+    fn reported_wills(
+        &self,
+        client_id: &ClientId,
+        granted: &ClaimGranted,
+        is_persistent: bool,
+    ) -> Option<ReportedWills> {
+        let mut history = granted.history.clone()?;
+        if !self.scale_out.has_filtered_feeds() {
+            return None;
+        }
+        if Mutant::ReportedWillsIgnored.is_on() {
+            history = Arc::default();
+        }
+
+        let partition = self.store.local_claim_info(client_id, granted.epoch)?.partition;
+        let guard = FlushGuard::new(&self.progress, client_id, partition, &history);
+        let may_have_inbox = is_persistent || granted.session != Some(granted.epoch);
+        Some(ReportedWills { partition, history, guard, may_have_inbox })
     }
 
     /// Records a will that became due without a takeover, so that the client's next CONNECT can wait for it. Never
@@ -186,27 +201,60 @@ impl Wills {
         timeout(SINGLE_FLUSH_TIMEOUT, flushed).await.is_ok()
     }
 
-    /// Returns the wills if they are late or unconfirmed. They must then go to [`Self::wait_before_publish`].
+    /// Delays the CONNACK until the wills of the client's previous connections are published, for at most
+    /// [`CONNACK_DELAY_MAX`].
+    ///
+    /// Returns `None` if the connection need not consider them again. Otherwise the wills are late, or their publisher
+    /// has not confirmed them, and the caller must pass them to [`Self::wait_before_publish`] for each message.
     pub(crate) async fn wait_before_connack(
         &self,
         wills: PreviousWills,
         granted: &ClaimGranted,
     ) -> Option<Arc<PreviousWills>> {
-        let may_be_due = match &wills.reported {
+        let mut is_late = false;
+        if self.may_have_due_will(&wills, granted) {
+            // Boxed, because most CONNECTs do not need this future.
+            is_late = timeout(CONNACK_DELAY_MAX, Box::pin(self.wait_until_published(&wills))).await.is_err();
+        }
+        wills.are_published.store(!is_late, Ordering::Relaxed);
+
+        if is_late || wills.unconfirmed.is_some() { Some(Arc::new(wills)) } else { None }
+    }
+
+    /// Returns true if a will of one of the client's previous connections may not have reached all its subscribers.
+    fn may_have_due_will(&self, wills: &PreviousWills, granted: &ClaimGranted) -> bool {
+        let may_be_in_feed = match &wills.reported {
             Some(ReportedWills { history, .. }) => !history.wills.is_empty() || history.unlisted_through.is_some(),
-            // Only the feed shows whether a closed connection had a will. A client without one does not wait for it.
+            // Only the feed shows whether a closed connection had a will, and this node may lag behind it. A client
+            // that sets a will now probably had one before. Any other client waits only if there is a sign of a will.
             None => {
                 wills.own_will.is_some()
                     || granted.displaced.is_some()
-                    || [&self.pending, &self.remote_takeovers].iter().any(|due| due.latest(&wills.client_id).is_some())
+                    || self.pending.latest(&wills.client_id).is_some()
+                    || self.remote_takeovers.latest(&wills.client_id).is_some()
             }
         };
-        let may_be_due = may_be_due || self.in_flight.contains(&wills.client_id);
-        // Boxed, because most CONNECTs do not need this future.
-        let is_late =
-            may_be_due && timeout(CONNACK_DELAY_MAX, Box::pin(self.wait_until_published(&wills))).await.is_err();
-        wills.are_published.store(!is_late, Ordering::Relaxed);
-        (is_late || wills.unconfirmed.is_some()).then(|| Arc::new(wills))
+
+        may_be_in_feed || self.in_flight.contains(&wills.client_id)
+    }
+
+    /// Returns true if one of the previous wills is known or assumed to have this topic.
+    fn is_will_topic(&self, wills: &PreviousWills, unconfirmed: Option<&UnconfirmedWills>, topic: &str) -> bool {
+        // A device usually sets the same will on every connection.
+        if wills.own_will.as_ref().is_some_and(|(own_topic, _)| &**own_topic == topic) {
+            return true;
+        }
+        if unconfirmed.is_some_and(|unconfirmed| unconfirmed.may_have_topic(topic)) {
+            return true;
+        }
+        if let Some(reported) = &wills.reported
+            && reported.history.wills.iter().any(|will| will.topic == topic)
+        {
+            return true;
+        }
+
+        let has_topic = |due: &PendingWills| due.latest(&wills.client_id).is_some_and(|will| &*will.topic == topic);
+        has_topic(&self.pending) || has_topic(&self.remote_takeovers)
     }
 
     /// Returns a future if a message on this topic must wait. Its result is false if the connection must close.
@@ -220,22 +268,25 @@ impl Wills {
         if are_published && unconfirmed.is_none() {
             return None;
         }
-        let is_will_topic = wills.own_will.as_ref().is_some_and(|(own, _)| &**own == topic)
-            || unconfirmed.is_some_and(|unconfirmed| unconfirmed.may_have_topic(topic))
-            || wills.reported.iter().flat_map(|reported| &reported.history.wills).any(|will| will.topic == topic)
-            || [&self.pending, &self.remote_takeovers]
-                .iter()
-                .any(|due| due.latest(&wills.client_id).is_some_and(|will| &*will.topic == topic));
+
+        // A message on a will's topic must never overtake the will, so its timeout closes the connection. Messages on
+        // other topics share one deadline, and are published after it.
+        let is_will_topic = self.is_will_topic(wills, unconfirmed, topic);
         let now = Instant::now();
         let deadline = if is_will_topic { now + PUBLISH_DELAY_MAX } else { wills.claimed_at + OTHER_TOPICS_DELAY_MAX };
         if deadline <= now {
-            if !are_published && let Some(guard) = wills.reported.as_ref().and_then(|reported| reported.guard.as_ref())
+            if !are_published
+                && let Some(reported) = &wills.reported
+                && let Some(guard) = &reported.guard
             {
                 guard.let_other_topics_pass();
             }
             return None;
         }
-        let (this, wills, must_settle) = (Arc::clone(self), Arc::clone(wills), unconfirmed.is_some());
+
+        let this = Arc::clone(self);
+        let wills = Arc::clone(wills);
+        let must_settle = unconfirmed.is_some();
         Some(Box::pin(async move {
             let wait = async {
                 if !are_published {
@@ -246,16 +297,21 @@ impl Wills {
                     this.wait_until_settled(&wills.client_id, wills.epoch, unconfirmed).await;
                 }
             };
-            timeout_at(deadline, wait).await.is_ok() || !is_will_topic
+
+            let is_in_time = timeout_at(deadline, wait).await.is_ok();
+            is_in_time || !is_will_topic
         }))
     }
 
+    /// Waits until no message of the new connection can overtake the previous wills. The caller sets the timeout.
     async fn wait_until_published(&self, wills: &PreviousWills) {
         let Some(reported) = &wills.reported else { return self.wait_for_wills_in_feed(wills).await };
+
         let (client_id, history) = (&wills.client_id, &reported.history);
         let waits: Vec<_> =
             history.wills.iter().map(|will| self.wait_for_reported(client_id, reported, will)).collect();
         join_all(waits).await;
+
         if let Some(position) = history.unlisted_through {
             self.wait_for_unlisted(wills, reported.partition, position).await;
         }
@@ -267,15 +323,20 @@ impl Wills {
         }
     }
 
+    /// Waits until one will that the claim has listed has reached its subscribers on all nodes and in all inboxes.
     async fn wait_for_reported(&self, client_id: &ClientId, reported: &ReportedWills, will: &PreviousWill) {
         let (partition, position) = (reported.partition, will.position);
         let nodes = self.nodes_to_flush(client_id, partition, will);
         let on_peers = self.progress.wait_for_nodes(&nodes, (partition, position), client_id, &will.topic);
         tokio::join!(self.progress.wait_for_local(partition, position), on_peers);
+
+        // Only a takeover's will has a publishing node, which also writes to the inboxes. The inbox groups copy any
+        // other will from the feed.
         if will.publisher.is_none() {
             let due = DueWill { partition, position, topic: will.topic.as_str().into(), qos: will.qos };
             self.wait_for_inboxes(client_id, &due, reported.may_have_inbox).await;
         }
+
         if let Some(guard) = &reported.guard {
             guard.record_flushed(&nodes, position);
         }
@@ -293,16 +354,19 @@ impl Wills {
             None if will.is_recent => self.store.replicas_of(partition),
             None => Vec::new(),
         };
+
+        // Without a publishing node, each node delivers the will to its own subscribers.
         if will.publisher.is_none() && !Mutant::WillRecipientsNotFlushed.is_on() {
             nodes.extend(self.peers.will_recipients(&will.topic, client_id).nodes);
         }
+
         nodes.sort_unstable();
         nodes.dedup();
         nodes
     }
 
-    /// Waits for all nodes, because the recipients are unknown. For inboxes, the wills are assumed to look like the new
-    /// connection's will.
+    /// Waits for the wills up to `position` that did not fit into the claim's list. Their recipients are unknown, so it
+    /// waits for all nodes. For inboxes, the wills are assumed to look like the new connection's will.
     async fn wait_for_unlisted(&self, wills: &PreviousWills, partition: PartitionId, position: FeedPosition) {
         let (topic, qos) = wills.own_will.clone().unwrap_or_else(|| (Arc::from(""), QoS::AtMostOnce));
         self.wait_on_all_nodes(&wills.client_id, &DueWill { partition, position, topic, qos }).await;
@@ -317,23 +381,29 @@ impl Wills {
         self.send_marker_to_members(client_id, &will.topic, will.qos).await;
     }
 
-    async fn wait_for_wills_in_feed(&self, PreviousWills { client_id, epoch, own_will, .. }: &PreviousWills) {
+    /// Like [`Self::wait_until_published`], if the claim lists no wills and this node learns of them from the feed.
+    async fn wait_for_wills_in_feed(&self, wills: &PreviousWills) {
+        let PreviousWills { client_id, epoch, own_will, .. } = wills;
         let partition = self.store.local_claim_info(client_id, *epoch).map(|claim| claim.partition);
+
         // The feed delivers the previous connection's will before the new claim, so wait for the claim first.
         if let Some(partition) = partition {
             self.claims.wait_for_own_claim(partition, *epoch).await;
         }
-        let position = FeedPosition::default();
-        let assumed = partition.zip(own_will.clone()).map(|(partition, (topic, qos))| DueWill {
-            partition,
-            position,
-            topic,
-            qos,
-        });
+
+        // This node may have passed a will without recording its topic. Assume that it looks like the new one.
+        let assumed = match (partition, own_will.clone()) {
+            (Some(partition), Some((topic, qos))) => {
+                Some(DueWill { partition, position: FeedPosition::default(), topic, qos })
+            }
+            _ => None,
+        };
+
         let taken_over = self.remote_takeovers.latest_possible(client_id, assumed.as_ref());
         if let Some(will) = &taken_over {
             self.progress.wait_for_peers(client_id, will).await;
         }
+
         let due = self.pending.latest_possible(client_id, assumed.as_ref());
         if let Some(will) = &due {
             self.progress.wait_for_peers(client_id, will).await;
@@ -347,24 +417,34 @@ impl Wills {
         }
     }
 
-    /// Call it after the other nodes have confirmed the will, because a SUBSCRIBE there may add a group until then.
+    /// Waits until the inbox groups with a matching subscriber have copied the will from the feed. Call it after the
+    /// other nodes have confirmed the will, because a SUBSCRIBE there may add a group until then.
     async fn wait_for_inboxes(&self, client_id: &ClientId, will: &DueWill, may_have_inbox: bool) {
-        let Some(log) = self.inboxes.log().filter(|_| will.qos > QoS::AtMostOnce) else { return };
+        let Some(log) = self.inboxes.log() else { return };
+        if will.qos == QoS::AtMostOnce {
+            return;
+        }
+
         self.in_flight.wait_for(client_id).await;
+
         // A node that has just started does not know yet which groups have subscribers.
         while let Some(known) = self.peers.inbox_routes_pending()
             && !known.await
         {
             tokio::time::sleep(ROUTES_RETRY_DELAY).await;
         }
+
+        // A pattern route, such as `devices/{id}/#`, names one subscriber. Only that client's group can want the will.
         let WillRecipients { mut inboxes, pattern_inboxes, .. } = self.peers.will_recipients(&will.topic, client_id);
         for (subscriber, announcers) in pattern_inboxes {
-            // A group without a subscriber commits its offset late.
+            // A group without a subscriber commits its feed offset late. Do not wait for it if the subscriber is this
+            // client, and it is known to have no inbox.
             if subscriber == *client_id && !may_have_inbox {
                 continue;
             }
             inboxes.extend(announcers.into_iter().find(|group| *group == log.group_of(&subscriber)));
         }
+
         for group in inboxes {
             self.ingested.wait_for(log.as_ref(), group, will.partition, will.position).await;
         }

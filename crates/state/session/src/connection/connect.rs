@@ -53,17 +53,18 @@ pub(crate) fn exceeded_limit(connect: &Connect, limits: &Limits) -> Option<Clien
 
 /// MQTT 5 lets the server override the keep-alive (MQTT-3.1.2-21). MQTT 3 clients keep their own value, because they
 /// cannot be notified and would time out.
-fn effective_keep_alive(protocol: Protocol, asked_s: u16, limits: &Limits) -> u16 {
+fn effective_keep_alive(protocol: Protocol, requested_s: u16, limits: &Limits) -> u16 {
     let max = limits.keep_alive_max_s;
     if protocol != Protocol::V5 || max == 0 {
-        asked_s
-    } else if asked_s == 0 {
+        requested_s
+    } else if requested_s == 0 {
         max
     } else {
-        asked_s.min(max)
+        requested_s.min(max)
     }
 }
 
+/// Returns the client id, and true if the broker has generated it because the client sent none.
 fn client_id(connect: &Connect, limits: &Limits, seed: u128) -> Result<(ClientId, bool), Fault> {
     if connect.client_id.is_empty() {
         let may_assign = match connect.protocol {

@@ -21,13 +21,13 @@ impl Connection {
             return Effects::from_buf([Effect::Publish { message, receipt: None }]);
         };
         let Some(session) = session else { return Effects::new() };
-        let max = match self.protocol {
+        let inflight_max = match self.protocol {
             Some(Protocol::V5) => usize::from(self.limits.receive_maximum),
             _ => INBOUND_MAX_V3,
         };
         let exactly_once = message.qos == QoS::ExactlyOnce;
         let arriving = InboundPublish { exactly_once, dup, bytes: message.payload.len() };
-        match session.receive_publish(packet_id, &arriving, max) {
+        match session.receive_publish(packet_id, &arriving, inflight_max) {
             InboundDecision::New => {
                 let receipt = Receipt { packet_id, exactly_once };
                 Effects::from_buf([Effect::Publish { message, receipt: Some(receipt) }])
@@ -54,7 +54,7 @@ impl Connection {
 
     fn check_publish(&mut self, publish: &mut Publish) -> Result<(), Fault> {
         let has_qos = publish.message.qos != QoS::AtMostOnce;
-        if publish.dup && !has_qos || has_qos != publish.packet_id.is_some() {
+        if (publish.dup && !has_qos) || has_qos != publish.packet_id.is_some() {
             return Err(Fault::Malformed); // MQTT-3.3.1-2, MQTT-2.2.1-2
         }
         if publish.has_subscription_id {
@@ -70,28 +70,28 @@ impl Connection {
     pub(crate) fn handle_publish_result(
         &mut self,
         receipt: Receipt,
-        verdict: PublishOutcome,
+        outcome: PublishOutcome,
         session: Option<&mut Session>,
     ) -> Effects {
         let Some(session) = session else { return Effects::new() };
-        let speaks_5 = self.protocol == Some(Protocol::V5);
-        let code = match verdict {
+        let is_mqtt_5 = self.protocol == Some(Protocol::V5);
+        let code = match outcome {
             // Send "No matching subscribers" only in PUBACK. Other brokers do not send it in PUBREC, and clients are
             // tested against those brokers.
-            PublishOutcome::Accepted { matched: false } if speaks_5 && !receipt.exactly_once => {
+            PublishOutcome::Accepted { matched: false } if is_mqtt_5 && !receipt.exactly_once => {
                 ReasonCode::NoMatchingSubscribers
             }
             PublishOutcome::Accepted { .. } => ReasonCode::Success,
-            PublishOutcome::NotAuthorized if speaks_5 => ReasonCode::NotAuthorized,
+            PublishOutcome::NotAuthorized if is_mqtt_5 => ReasonCode::NotAuthorized,
             // MQTT 3 has no code for an unauthorized publish, so the broker must either acknowledge it or disconnect
             // (3.1.1, MQTT-3.3.5-2).
             PublishOutcome::NotAuthorized => ReasonCode::Success,
             PublishOutcome::OverQuota { .. } => ReasonCode::QuotaExceeded,
-            PublishOutcome::NoReceiver | PublishOutcome::RetainedLimit if !speaks_5 => ReasonCode::Success,
+            PublishOutcome::NoReceiver | PublishOutcome::RetainedLimit if !is_mqtt_5 => ReasonCode::Success,
             PublishOutcome::NoReceiver => ReasonCode::NoMatchingSubscribers,
             PublishOutcome::RetainedLimit => ReasonCode::QuotaExceeded,
-            PublishOutcome::QueueFull { .. } | PublishOutcome::SpoolFull if speaks_5 => ReasonCode::QuotaExceeded,
-            PublishOutcome::Failed | PublishOutcome::Unavailable { .. } if speaks_5 => ReasonCode::UnspecifiedError,
+            PublishOutcome::QueueFull { .. } | PublishOutcome::SpoolFull if is_mqtt_5 => ReasonCode::QuotaExceeded,
+            PublishOutcome::Failed | PublishOutcome::Unavailable { .. } if is_mqtt_5 => ReasonCode::UnspecifiedError,
             // Without an acknowledgement, an MQTT 3 client resends the message on its next connection, where it is
             // processed again.
             PublishOutcome::QueueFull { .. } | PublishOutcome::SpoolFull => {

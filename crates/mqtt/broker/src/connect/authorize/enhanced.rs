@@ -40,39 +40,43 @@ impl ConnectAuthorizer {
     /// Fails if the method is unknown or the CONNECT is not admitted.
     pub fn begin_authentication(
         &self,
-        asked: &AuthExchangeStart,
+        start: &AuthExchangeStart,
         peer: &Peer,
-        open: Option<&Arc<Connection>>,
+        connection: Option<&Arc<Connection>>,
     ) -> Result<AuthExchange, AuthStepResult> {
-        let known = self.authenticators.iter();
-        let method =
-            known.into_iter().find(|known| known.method() == asked.method).ok_or(AuthStepResult::UnknownMethod)?;
-        if open.is_none() {
-            self.admit_exchange(asked, peer).map_err(|refusal| {
+        let Some(authenticator) = self.authenticators.iter().find(|known| known.method() == start.method) else {
+            return Err(AuthStepResult::UnknownMethod);
+        };
+
+        // A re-authentication is no CONNECT, so the connect limits do not apply to it.
+        if connection.is_none() {
+            self.admit_exchange(start, peer).map_err(|refusal| {
                 Metrics::record_refused_connect(refusal.name());
                 AuthStepResult::Refused(refusal)
             })?;
         }
+
         let client = AuthenticatingClient {
-            client_id: asked.client_id.as_str().to_owned(),
-            username: asked.username.clone(),
+            client_id: start.client_id.as_str().to_owned(),
+            username: start.username.clone(),
             source: peer.address.ip(),
             certificate: peer.certificate.clone(),
         };
         Ok(AuthExchange {
-            steps: method.begin(client),
-            reauthenticating: open.map(|open| (open.clone(), self.expiries.clone())),
+            steps: authenticator.begin(client),
+            reauthenticating: connection.map(|connection| (connection.clone(), self.expiries.clone())),
         })
     }
 
     /// Counts the CONNECT toward the connect rate limit before credentials are checked, as for every CONNECT. It is not
     /// counted if its IP address is blocked for repeated failures.
-    fn admit_exchange(&self, asked: &AuthExchangeStart, peer: &Peer) -> Result<(), ConnectRefusal> {
+    fn admit_exchange(&self, start: &AuthExchangeStart, peer: &Peer) -> Result<(), ConnectRefusal> {
         if self.sockets.is_draining() {
             return Err(ConnectRefusal::ShuttingDown);
         }
         self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
-        let name = attempted_name(asked.username.as_deref(), asked.client_id.as_str());
+
+        let name = attempted_name(start.username.as_deref(), start.client_id.as_str());
         if self.admission.is_blocked(peer.address.ip(), name) {
             return Err(ConnectRefusal::TooManyFailures);
         }
@@ -100,6 +104,7 @@ impl AuthExchange {
             AuthenticationStep::Refused(AuthError::Busy) => ConnectRefusal::Busy,
             AuthenticationStep::Refused(AuthError::Unavailable) => ConnectRefusal::AccountsUnavailable,
         };
+
         if self.reauthenticating.is_none() {
             Metrics::record_refused_connect(refusal.name());
         }

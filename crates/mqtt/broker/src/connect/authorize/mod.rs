@@ -81,39 +81,43 @@ impl ConnectAuthorizer {
         &self,
         request: &ConnectRequest,
         from: &Peer,
-        proved: Option<VerifiedAccount>,
+        verified: Option<VerifiedAccount>,
         rejection: &RejectionReason,
     ) -> Result<(Arc<Account>, bool, InFlightConnect<'_>), ConnectRefusal> {
         // Apply the connect rate limit before checking credentials, so that a connect storm does not cost one password
         // hash per attempt. A CONNECT from a blocked IP address costs no hash and must not use up the limit, so it
         // counts only if it authenticates.
-        let is_charged = proved.is_some();
+        let is_charged = verified.is_some();
         let name = attempted_name(request.username.as_deref(), request.client_id.as_str());
         let is_blocked = !is_charged && self.admission.is_blocked(from.address.ip(), name);
         if !is_blocked {
             self.charge_connect(request, is_charged)?;
         }
+
         // Check the connection limit early to avoid wasted work. It is checked again at registration, which catches
         // concurrent CONNECTs.
-        let replaces = self.registry.connection_of(&request.client_id).is_some();
-        if !replaces {
+        let is_local_takeover = self.registry.connection_of(&request.client_id).is_some();
+        if !is_local_takeover {
             self.limits.record_demand(CapacityLimit::Connections, 1);
         }
-        if !replaces && self.registry.online_count() >= self.limits.connections_max() {
+        if !is_local_takeover && self.registry.online_count() >= self.limits.connections_max() {
             self.metrics.record_limit_hit("connections");
             return Err(ConnectRefusal::TooManyConnections);
         }
+
         let in_flight = InFlightConnect::enter(self)?;
-        let account = self.authorize(request, from, proved, rejection).await?;
+        let account = self.authorize(request, from, verified, rejection).await?;
         if is_blocked {
             self.charge_connect(request, is_charged)?;
         }
         let has_identity = self.check_identity(&request.client_id, &account, rejection).await?;
+
         // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
         if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
             self.metrics.record_limit_hit("client_connects_per_minute");
             return Err(ConnectRefusal::Flapping);
         }
+
         Ok((account, has_identity, in_flight))
     }
 
@@ -127,16 +131,19 @@ impl ConnectAuthorizer {
     ) -> Result<bool, ConnectRefusal> {
         let identity = match &self.identities {
             None => return Ok(false),
-            // The authenticator has just read it.
+            // The client has logged in with its device identity, so the authenticator has just checked it.
             Some(_) if account.device_properties.is_some() => return Ok(true),
             Some(identities) if self.admission.client_id_rules().identities_reserve => identities.get(client_id).await,
             Some(identities) => identities.get_before_claim(client_id).await,
         };
-        let usage =
-            ClientIdUsage { identity: identity.map_err(|_| ConnectRefusal::AccountsUnavailable)?, holder: None };
-        self.check_client_id(account, &usage, rejection).map(|()| usage.identity.is_some())
+        let identity = identity.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
+
+        let usage = ClientIdUsage { identity, holder: None };
+        self.check_client_id(account, &usage, rejection)?;
+        Ok(usage.identity.is_some())
     }
 
+    /// Checks that the user may use the client id, and records the reason in `rejection` if not.
     fn check_client_id(
         &self,
         account: &Account,
@@ -155,30 +162,38 @@ impl ConnectAuthorizer {
         })
     }
 
+    /// Returns true if the user's claim reserves the client id against other users.
     pub(super) fn is_bound(&self, account: &Account) -> bool {
         self.admission.client_id_rules().binds(account)
     }
 
-    /// Checks the client's identity again. Call it after the claim: a later change ends the claim in the log, but a
-    /// change between the login and the claim has found none.
+    /// Checks the client's device identity again, after the claim. Disabling an identity ends the device's claim, but a
+    /// change between the login and the claim finds no claim to end.
     pub(super) async fn confirm_identity(
         &self,
-        (client_id, claim): (&ClientId, Epoch),
+        client_id: &ClientId,
+        claim: Epoch,
         account: &Account,
         had_identity: bool,
         rejection: &RejectionReason,
     ) -> Result<(), ConnectRefusal> {
         let Some(identities) = &self.identities else { return Ok(()) };
-        let identity = match had_identity {
-            true => identities.get_after_claim(client_id, claim).await,
-            // Finds an identity that was created while the login waited, without delaying every CONNACK for a replica.
-            false => identities.get_before_claim(client_id).await,
+        let identity = if had_identity {
+            identities.get_after_claim(client_id, claim).await
+        } else {
+            // An identity may have been created while the login waited. This weaker read finds it, without making every
+            // CONNACK wait for a replica.
+            identities.get_before_claim(client_id).await
         };
         let identity = identity.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
-        if account.device_properties.is_some() && !identity.as_ref().is_some_and(|identity| identity.enabled) {
+
+        let logged_in_as_device = account.device_properties.is_some();
+        let is_enabled = identity.as_ref().is_some_and(|identity| identity.enabled);
+        if logged_in_as_device && !is_enabled {
             rejection.set("the device identity was disabled or deleted during the login");
             return Err(ConnectRefusal::BadCredentials);
         }
+
         self.check_client_id(account, &ClientIdUsage { identity, holder: None }, rejection)
     }
 
@@ -197,28 +212,35 @@ impl ConnectAuthorizer {
     /// Counts a CONNECT toward the cluster-wide rate limits. `is_charged` is true if it was already counted toward the
     /// general connect limit.
     fn charge_connect(&self, request: &ConnectRequest, is_charged: bool) -> Result<(), ConnectRefusal> {
-        let will = request.will.is_some().then_some(RateLimitedPacket::WillConnects);
-        for rated in (!is_charged).then_some(RateLimitedPacket::Connects).into_iter().chain(will) {
-            self.admission.admit(rated).map_err(|_| ConnectRefusal::RateExceeded)?;
+        if !is_charged {
+            self.admission.admit(RateLimitedPacket::Connects).map_err(|_| ConnectRefusal::RateExceeded)?;
         }
+        if request.will.is_some() {
+            self.admission.admit(RateLimitedPacket::WillConnects).map_err(|_| ConnectRefusal::RateExceeded)?;
+        }
+
         Ok(())
     }
 
+    /// Authenticates the client unless it is already `verified`. Then checks that it may connect, and may publish its
+    /// will.
     async fn authorize(
         &self,
         request: &ConnectRequest,
         from: &Peer,
-        proved: Option<VerifiedAccount>,
+        verified: Option<VerifiedAccount>,
         rejection: &RejectionReason,
     ) -> Result<Arc<Account>, ConnectRefusal> {
         let peer = from.address;
-        let account = match proved {
+        let account = match verified {
             Some(VerifiedAccount(account)) => account.with_certificate(from.certificate.as_ref()),
             None => self.authenticate(request, from, rejection).await?,
         };
+
         if self.has_blocked_certificate(from) {
             return Err(ConnectRefusal::RevokedCertificate);
         }
+
         let client_id = request.client_id.as_str();
         let requester = Requester {
             admission: &*self.admission,
@@ -231,11 +253,13 @@ impl ConnectAuthorizer {
             rejection.set_denied(why, detail);
             Err(refusal)
         };
+
         match self.admission.may_connect(&account, Some(client_id), peer.ip()) {
             ConnectPermission::Allowed => {}
             ConnectPermission::Denied => return deny(ConnectRefusal::NotAuthorized, requester.connect_denied()),
             ConnectPermission::Blocked => return deny(ConnectRefusal::Blocked, requester.connect_denied()),
         }
+
         if let Some(Will { message, .. }) = &request.will
             && !self.admission.may_publish(&account, client_id, message, peer.ip())
         {
@@ -277,6 +301,7 @@ impl ConnectAuthorizer {
 
 impl<'a> InFlightConnect<'a> {
     fn enter(authorizer: &'a ConnectAuthorizer) -> Result<Self, ConnectRefusal> {
+        // The guard exists first, so that it also undoes the increment for a rejected CONNECT.
         let guard = InFlightConnect(authorizer);
         let before = authorizer.connects_in_flight.fetch_add(1, Ordering::SeqCst);
         if before >= authorizer.config.connects_waiting { Err(ConnectRefusal::Busy) } else { Ok(guard) }
