@@ -138,8 +138,8 @@ impl ClientSession {
 
     /// Queues the live messages that wait for retained messages, if the wait has lasted at least `longest`. Returns the
     /// number of messages dropped.
-    pub(crate) fn release_overdue_holds(&self, longest: Duration, limits: QueueLimits, now: BootTime) -> usize {
-        self.release_held_back_if(|held_back| held_back.elapsed() >= longest, limits, now)
+    pub(crate) fn release_overdue_holds(&self, held_min: Duration, limits: QueueLimits, now: BootTime) -> usize {
+        self.release_held_back_if(|held_back| held_back.elapsed() >= held_min, limits, now)
     }
 
     fn release_held_back_if(
@@ -160,7 +160,7 @@ impl ClientSession {
         limits: QueueLimits,
         now: BootTime,
     ) -> usize {
-        let (dropped, waker, spell) = {
+        let (dropped, waker, congestion) = {
             let mut inner = self.inner.lock();
             if !inner.held_back.as_mut().is_some_and(|held_back| is_over(held_back)) {
                 return 0;
@@ -173,13 +173,13 @@ impl ClientSession {
             for delivery in waiting {
                 dropped += match inner.queue_live(delivery, limits, now) {
                     OfferResult::Queued => 0,
-                    OfferResult::QueuedWithEvictions(others) => others,
+                    OfferResult::QueuedWithEvictions(evicted) => evicted,
                     OfferResult::Full | OfferResult::NotStored => 1,
                 };
             }
             (dropped, inner.waker.take(), inner.take_relieved_congestion())
         };
-        end_congestion(spell);
+        end_congestion(congestion);
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -195,7 +195,7 @@ impl Inner {
         if self.held_back.as_ref().is_some_and(|held_back| held_back.has_retained(topic)) {
             return Some(true);
         }
-        self.superseded.as_ref().map_or(Some(false), |overtaken| overtaken.contains(topic))
+        self.superseded.as_ref().map_or(Some(false), |superseded| superseded.contains(topic))
     }
 
     fn has_capacity_for_retained(&self, bounds: QueueBounds) -> bool {
@@ -210,13 +210,13 @@ impl Inner {
             return self.session.offer(delivery, limits, now);
         }
         self.follow_unread_copy(&delivery.message.topic);
-        let Some(overtaken) = &mut self.superseded else {
+        let Some(superseded) = &mut self.superseded else {
             return self.session.offer(delivery, limits, now);
         };
         let message = delivery.message.clone();
         let offered = self.session.offer(delivery, limits, now);
         if matches!(offered, OfferResult::Queued | OfferResult::QueuedWithEvictions(_)) {
-            overtaken.insert(&message);
+            superseded.insert(&message);
         }
         offered
     }

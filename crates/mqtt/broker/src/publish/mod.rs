@@ -148,17 +148,21 @@ impl Publisher {
         message: &Arc<Message>,
         receipt: Option<Receipt>,
     ) -> PublishProgress {
-        if let Err(verdict) = self.authorize(from, message) {
+        if let Err(rejection) = self.authorize(from, message) {
             self.registry.activity.record_publish(from);
-            let is_over_quota = matches!(verdict, PublishOutcome::OverQuota { .. });
-            let reply = if is_over_quota { self.accept_reply(from, message) } else { None };
-            let Some(reply) = reply else { return PublishProgress::Complete(verdict) };
-            // The call was admitted and the device has run it, so later messages pay for its reply.
+            if !matches!(rejection, PublishOutcome::OverQuota { .. }) {
+                return PublishProgress::Complete(rejection);
+            }
+
+            // The reply to a pending call is accepted even over the quota, because the call was admitted and the device
+            // has run it. Later messages pay for it.
+            let Some(reply) = self.accept_reply(from, message) else { return PublishProgress::Complete(rejection) };
             self.admission.charge_with_debt(1);
             if reply == AcceptedReply::Consumed {
                 return PublishProgress::Complete(PublishOutcome::Accepted { matched: true });
             }
         }
+
         self.publish_authorized(from, message, receipt)
     }
 
@@ -174,21 +178,26 @@ impl Publisher {
         if self.accept_reply(from, message) == Some(AcceptedReply::Consumed) {
             return PublishProgress::Complete(PublishOutcome::Accepted { matched: true });
         }
+
         let sender = Sender { account: &from.account, address: Some(from.source), id: None, source: None };
         if let Some(modifiers) = Modifiers::of(&from.account, &from.client_id, from.source)
             && let Some(modified) = modifiers.rewrite_message(message)
         {
-            // An inbox records the packet identifier only with a QoS 2 message.
-            let origin = MqttOrigin(from.clone(), receipt.filter(|_| modified.qos >= message.qos));
-            let is_unawaited = receipt.is_none() && modified.qos > QoS::AtMostOnce;
+            // A modifier may lower the QoS. An inbox records the packet identifier only with a QoS 2 message.
+            let kept_receipt = if modified.qos >= message.qos { receipt } else { None };
+            let origin = MqttOrigin(from.clone(), kept_receipt);
+            let is_raised_from_qos_0 = receipt.is_none() && modified.qos > QoS::AtMostOnce;
             let progress = self.enrich(&origin, &sender, &Arc::new(modified), message.qos != QoS::AtMostOnce);
-            if !is_unawaited {
+            if !is_raised_from_qos_0 {
                 return progress;
             }
-            // The caller drops the pending outcome of a QoS 0 packet, and with it the retries and the backpressure.
+
+            // The caller drops the pending outcome of a QoS 0 packet, and with it the retries and the backpressure that
+            // the higher QoS needs. It does await a preparation, so the outcome becomes part of that.
             let finished = async move { PublishProgress::Complete(progress.outcome().await) };
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(finished)));
         }
+
         self.enrich(&MqttOrigin(from.clone(), receipt), &sender, message, message.qos != QoS::AtMostOnce)
     }
 
@@ -200,17 +209,21 @@ impl Publisher {
     /// Passes the message to the pending call that it answers, if there is one.
     fn accept_reply(&self, from: &Connection, message: &Arc<Message>) -> Option<AcceptedReply> {
         let enhanced = || self.enricher.add_user_properties(&from.client_id, &from.account, message, None);
-        from.calls.get().and_then(|calls| calls.accept_reply(from, message, enhanced)).or_else(|| {
-            let is_awaited = self.registry.reply_listeners.accept_reply(&from.client_id, message, enhanced);
-            is_awaited.then_some(AcceptedReply::Consumed)
-        })
+        if let Some(calls) = from.calls.get()
+            && let Some(reply) = calls.accept_reply(from, message, enhanced)
+        {
+            return Some(reply);
+        }
+
+        let is_awaited = self.registry.reply_listeners.accept_reply(&from.client_id, message, enhanced);
+        if is_awaited { Some(AcceptedReply::Consumed) } else { None }
     }
 
     /// Step 1: Counts the message, checks the client's permission and charges the rate limits.
     fn authorize(&self, from: &Connection, message: &Message) -> Result<(), PublishOutcome> {
         self.metrics.record_received(message);
         if !self.permissions.may_publish(from, message) {
-            // MQTT 3 cannot reject a publish.
+            // MQTT 3 cannot reject a publish, so its client gets an acknowledgement for a message that is dropped.
             let is_lost = from.protocol != Protocol::V5 && self.is_guaranteed(&from.client_id, message);
             self.metrics
                 .record_loss(Loss::of_client(LossReason::PublishDenied, &from.client_id).guaranteed_if(is_lost), 1);
@@ -250,7 +263,8 @@ impl Publisher {
                 || self.has_inbox_route(from, &message.topic))
     }
 
-    /// Plans the message like an event, which advances no round robin.
+    /// Returns true if an inbox group has a subscriber for the topic. It plans the message like an event, so that the
+    /// round robin of shared subscriptions does not advance.
     fn has_inbox_route(&self, from: &ClientId, topic: &str) -> bool {
         !self.peers.plan_event_fan_out(topic, from, &IgnoreConditions).inboxes.is_empty()
     }
@@ -263,10 +277,15 @@ impl Publisher {
         message: &Arc<Message>,
         acknowledged: bool,
     ) -> PublishProgress {
-        let exported_as =
-            self.exporter.wants(&message.topic).then(|| sender.id.unwrap_or_else(|| self.enricher.next_id()));
-        let message = self.enricher.enrich(from.client_id(), sender.account, message, exported_as.or(sender.id));
-        match exported_as {
+        // A message that a sink's rule may export needs an id, and the enhancement rules must use the same one.
+        let export_id = if self.exporter.wants(&message.topic) {
+            Some(sender.id.unwrap_or_else(|| self.enricher.next_id()))
+        } else {
+            None
+        };
+        let message = self.enricher.enrich(from.client_id(), sender.account, message, export_id.or(sender.id));
+
+        match export_id {
             None => self.check_queues(from, &message, acknowledged),
             Some(id) => self.apply_rules(from, (sender, id), &message, acknowledged),
         }
@@ -283,6 +302,7 @@ impl Publisher {
         if self.config.queue_policy != QueuePolicy::Reject || message.qos == QoS::AtMostOnce {
             return self.dispatch(from, message, acknowledged);
         }
+
         let (this, from, message) = (self.clone(), from.clone(), message.clone());
         PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
             this.wait_for_earlier(&from).await;
@@ -306,14 +326,14 @@ impl Publisher {
         acknowledged: bool,
     ) -> PublishProgress {
         if message.qos > QoS::AtMostOnce
-            && let Some(known) = self.peers.inbox_routes_pending()
+            && let Some(routes_known) = self.peers.inbox_routes_pending()
         {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
-                match known.await {
-                    true => this.retain_and_route(&from, &message, acknowledged),
-                    false => PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false }),
+                if !routes_known.await {
+                    return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
                 }
+                this.retain_and_route(&from, &message, acknowledged)
             })));
         }
         self.retain_and_route(from, message, acknowledged)
@@ -330,21 +350,27 @@ impl Publisher {
         if must_retain && let Some(connection) = from.connection() {
             connection.session.record_own_retained(message);
         }
-        if target_client(&message.topic).is_some() || (must_retain && acknowledged && self.pauses_for_commit(from)) {
+
+        // The publisher is paused for a point-to-point message, and for a commit that its next step depends on.
+        let is_point_to_point = target_client(&message.topic).is_some();
+        if is_point_to_point || (must_retain && acknowledged && self.pauses_for_commit(from)) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
-                let in_flight = must_retain.then(|| this.retained.in_flight.track(&message.topic));
+                let in_flight = if must_retain { Some(this.retained.in_flight.track(&message.topic)) } else { None };
                 this.commit_then_route(&from, &message).await.holding(in_flight)
             })));
         }
+
+        // Any other retained message is committed while the connection is still read.
         if must_retain {
             return RetainedPublish::new(self, from, message).start(acknowledged);
         }
         self.route(from, message)
     }
 
-    /// Returns true if the publisher's next step depends on this message: a source repeats it, the policy `reject`
-    /// counts it, and an inbox must record its packet identifier before a DISCONNECT.
+    /// Returns true if the publisher's next message must wait for the commit of this retained one. That is so if the
+    /// publisher has no connection and may repeat the message, if the policy `reject` must count it in the queues, or
+    /// if an inbox must record its packet identifier before a DISCONNECT.
     fn pauses_for_commit<O: Origin>(&self, from: &O) -> bool {
         from.connection().is_none()
             || self.config.queue_policy == QueuePolicy::Reject
@@ -354,7 +380,9 @@ impl Publisher {
 
     /// Waits until the earlier messages of an MQTT client are routed.
     async fn wait_for_earlier<O: Origin>(&self, from: &O) {
-        if let Some(routed) = from.connection().and_then(|from| self.delivery.unrouted.pending(Some(&from.client_id))) {
+        if let Some(connection) = from.connection()
+            && let Some(routed) = self.delivery.unrouted.pending(Some(&connection.client_id))
+        {
             routed.await;
         }
     }
@@ -369,43 +397,58 @@ impl Publisher {
                 self.retained.store_message(message, from.retained_publisher()).await.err().unwrap_or(outcome),
             );
         }
+
         self.wait_for_earlier(from).await;
-        // This comes first, because the caller publishes an outdated message again without the retain flag.
-        let delayed = from.retained_version().filter(|_| message.retain);
-        if let Some(version) = delayed
-            && let Err(verdict) = self.retained.store_delayed(message, from.client_id(), version).await
+
+        // A message that was delayed carries a version, and the store rejects it if the topic has a newer value. The
+        // caller then publishes it again without the retain flag, so no recipient may have it before this check.
+        let delayed_version = if message.retain { from.retained_version() } else { None };
+        if let Some(version) = delayed_version
+            && let Err(outcome) = self.retained.store_delayed(message, from.client_id(), version).await
         {
-            return PublishProgress::Complete(verdict);
+            return PublishProgress::Complete(outcome);
         }
-        let mut slow = Backpressure::default();
+
+        // Send a point-to-point message to its client. `reached_client` is `None` for any other message.
+        let mut backpressure = Backpressure::default();
         let guard = from.connection().and_then(|connection| connection.will_guard());
         let id = from.republished_id().or(from.will_id().filter(|id| rollcall_inbox::is_will_id(*id)));
-        let sent = match target_client(&message.topic) {
+        let reached_client = match target_client(&message.topic) {
             None => None,
-            Some(client) => match self.point_to_point.send_to_client(client, message, id, guard, &mut slow).await {
-                PublishOutcome::Accepted { .. } => Some(true),
-                PublishOutcome::NoReceiver => Some(false),
-                verdict => return PublishProgress::Complete(verdict),
-            },
+            Some(client) => {
+                match self.point_to_point.send_to_client(client, message, id, guard, &mut backpressure).await {
+                    PublishOutcome::Accepted { .. } => Some(true),
+                    PublishOutcome::NoReceiver => Some(false),
+                    failure => return PublishProgress::Complete(failure),
+                }
+            }
         };
-        if message.retain
-            && from.republished().is_none()
-            && delayed.is_none()
+
+        // Commit a retained message, unless that was done above or it is a sink's republished message.
+        let must_retain = message.retain && from.republished().is_none() && delayed_version.is_none();
+        if must_retain
             && let Err(failure) = self.retained.store_message(message, from.retained_publisher()).await
-            && let Err(verdict) = self.reject_unless_unnoticed(from, message, failure)
+            && let Err(rejection) = self.check_retain_failure(from, message, failure)
         {
-            return PublishProgress::Complete(verdict);
+            return PublishProgress::Complete(rejection);
         }
-        slow.exempt_source(from.is_source());
-        let spread = self.route(from, message);
-        match sent {
-            None => spread,
-            Some(reached) => self.merge_direct_result(spread, reached, self.delivery.backpressure_wait(slow)).await,
+
+        // Subscribers receive the message too, even if it is addressed to one client.
+        backpressure.exempt_source(from.is_source());
+        let routed = self.route(from, message);
+        match reached_client {
+            None => routed,
+            Some(reached) => {
+                self.merge_direct_result(routed, reached, self.delivery.backpressure_wait(backpressure)).await
+            }
         }
     }
 
-    /// A limit rejects the message only if its publisher learns of that. Otherwise the message is still delivered.
-    fn reject_unless_unnoticed<O: Origin>(
+    /// Decides what happens to a message that could not be retained. Returns `Ok` if it is routed anyway.
+    ///
+    /// That is so only if the store's limit is reached and the publisher cannot be told, as at QoS 0 or with MQTT 3. A
+    /// rejection would then lose the message silently.
+    fn check_retain_failure<O: Origin>(
         &self,
         from: &O,
         message: &Message,
@@ -417,6 +460,7 @@ impl Publisher {
         {
             return Err(failure);
         }
+
         if let Some(connection) = from.connection() {
             connection.record_finding(UndeliveredCause::NotRetained, &message.topic);
         }
@@ -426,27 +470,29 @@ impl Publisher {
     /// Combines the outcome of a point-to-point delivery with the outcome of routing the same message to subscribers.
     async fn merge_direct_result(
         &self,
-        spread: PublishProgress,
+        routed: PublishProgress,
         reached: bool,
-        eased: Option<BackpressureWait>,
+        backpressure_wait: Option<BackpressureWait>,
     ) -> PublishProgress {
-        match (spread.dispatched().await, eased) {
+        match (routed.dispatched().await, backpressure_wait) {
+            // Nothing is left to wait for. The message has matched if the client or any subscriber has it.
             (PublishProgress::Complete(PublishOutcome::Accepted { matched }), None) if reached || matched => {
                 PublishProgress::Complete(PublishOutcome::Accepted { matched: true })
             }
             (PublishProgress::Complete(PublishOutcome::Accepted { .. }), None) => {
                 PublishProgress::Complete(PublishOutcome::NoReceiver)
             }
-            (PublishProgress::Complete(verdict), None) => PublishProgress::Complete(verdict),
-            (spread, eased) => {
+            (PublishProgress::Complete(outcome), None) => PublishProgress::Complete(outcome),
+            // The outcome must wait for the routing, or for the addressed client if it is slow.
+            (routed, backpressure_wait) => {
                 let deliveries = Box::pin(async move {
-                    if let Some(eased) = eased {
-                        eased.await;
+                    if let Some(backpressure_wait) = backpressure_wait {
+                        backpressure_wait.await;
                     }
-                    match spread.outcome().await {
+                    match routed.outcome().await {
                         PublishOutcome::Accepted { matched: false } if !reached => Err(PublishOutcome::NoReceiver),
                         PublishOutcome::Accepted { .. } => Ok(()),
-                        verdict => Err(verdict),
+                        outcome => Err(outcome),
                     }
                 });
                 PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
@@ -456,9 +502,9 @@ impl Publisher {
 
     /// Records the outcome of a publish that finished after its connection closed, so that the session can respond when
     /// the client reconnects. Only QoS 2 needs this, because a QoS 1 message is simply resent.
-    pub fn record_late_outcome(&self, from: &Connection, receipt: Receipt, verdict: PublishOutcome) {
+    pub fn record_late_outcome(&self, from: &Connection, receipt: Receipt, outcome: PublishOutcome) {
         if receipt.exactly_once {
-            let accepted = matches!(verdict, PublishOutcome::Accepted { .. } | PublishOutcome::NoReceiver);
+            let accepted = matches!(outcome, PublishOutcome::Accepted { .. } | PublishOutcome::NoReceiver);
             from.session.finish_late_dispatch(receipt.packet_id, accepted);
         }
     }

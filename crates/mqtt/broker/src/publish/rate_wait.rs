@@ -32,8 +32,8 @@ impl Publisher {
     pub async fn wait_for_quota(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {
         let mut first_wait_ms = Some(retry_after_ms);
         loop {
-            let taken = from.rate.lock().try_acquire(self.config.client_messages_per_second, self.lease.now());
-            match taken {
+            let acquired = from.rate.lock().try_acquire(self.config.client_messages_per_second, self.lease.now());
+            match acquired {
                 Ok(()) => break,
                 Err(wait_ms) => {
                     sleep(Duration::from_millis(wait_ms)).await;
@@ -41,6 +41,8 @@ impl Publisher {
                 }
             }
         }
+
+        // The client's own limit allows the message. Now wait for the instance's quota.
         let admission = &self.admission;
         charge_in_order(&self.rate_waiters, first_wait_ms, || admission.charge(1), || admission.charge_with_debt(1))
             .await;
@@ -50,26 +52,27 @@ impl Publisher {
 /// Waits until the caller is first in the queue of rate-limited clients, then retries until `charge` succeeds. If the
 /// queue is empty, sleeps for `first_wait_ms` before the first attempt.
 pub(crate) async fn charge_in_order(
-    line: &Mutex<()>,
+    queue: &Mutex<()>,
     first_wait_ms: Option<u64>,
     charge: impl Fn() -> Result<(), QuotaRefusal>,
-    owe: impl Fn(),
+    charge_with_debt: impl Fn(),
 ) {
-    let _first = match line.try_lock() {
+    let _first = match queue.try_lock() {
         Ok(first) => {
             if let Some(wait_ms) = first_wait_ms {
                 sleep(Duration::from_millis(wait_ms)).await;
             }
             first
         }
-        Err(_) => line.lock().await,
+        Err(_) => queue.lock().await,
     };
+
     let mut overtaken = 0;
     loop {
         let wait_ms = match charge() {
             Ok(()) => return,
             Err(QuotaRefusal::NoGrant) => NO_GRANT_RETRY_MS,
-            Err(QuotaRefusal::OverQuota { .. }) if overtaken >= FAILED_CHARGES_MAX => return owe(),
+            Err(QuotaRefusal::OverQuota { .. }) if overtaken >= FAILED_CHARGES_MAX => return charge_with_debt(),
             Err(QuotaRefusal::OverQuota { retry_after_ms }) => {
                 overtaken += 1;
                 retry_after_ms

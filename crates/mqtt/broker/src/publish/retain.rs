@@ -39,7 +39,7 @@ impl<O: Origin> RetainedPublish<O> {
         RetainedPublish { publisher: publisher.clone(), from: from.clone(), message: message.clone(), in_flight }
     }
 
-    /// `acknowledged` is true if the publisher waits for the outcome.
+    /// Queues the message for the store and for routing. `acknowledged` is true if the publisher waits for the outcome.
     pub(super) fn start(self, acknowledged: bool) -> PublishProgress {
         let mut queued = Box::pin(async move {
             while let Some(relief) = self.publisher.routing_backpressure(self.from.client_id()) {
@@ -51,39 +51,51 @@ impl<O: Origin> RetainedPublish<O> {
             let in_flight = self.in_flight.clone();
             self.queue_acknowledged().await.holding(in_flight)
         });
-        (&mut queued).now_or_never().unwrap_or_else(|| PublishProgress::Preparing(PreDispatchFuture(queued)))
+
+        // Both queues usually have capacity, so poll once. The publisher is paused only if that is not enough.
+        match (&mut queued).now_or_never() {
+            Some(progress) => progress,
+            None => PublishProgress::Preparing(PreDispatchFuture(queued)),
+        }
     }
 
     fn unrouted(&self) -> Unrouted<O> {
         Unrouted::new(&self.publisher, &self.from, &self.message).holding(self.in_flight.clone())
     }
 
+    /// Puts the message into the store's queue, and returns its pending commit.
     async fn submit(&self) -> Result<RetainedCommit, RetainError> {
         let queued = self.publisher.retained.submit(&self.message, self.from.retained_publisher());
         timeout_after_pause(&*self.publisher.lease, COMMIT_TIMEOUT, queued).await.unwrap_or(Err(RetainError::Busy))
     }
 
+    /// Routes the message after its commit, and makes the outcome wait for both. If the commit is still pending long
+    /// after the connection has ended, the message is routed without it.
     async fn queue_acknowledged(self) -> PublishProgress {
         match self.submit().await {
             Ok(mut commit) => {
-                let (deadline, overdue) = (Instant::now() + COMMIT_TIMEOUT, self.until_overdue());
-                let (report, committed) = oneshot::channel();
-                let stall = self.stall_report();
+                let deadline = Instant::now() + COMMIT_TIMEOUT;
+                let overdue = self.until_overdue();
+                let (result_sender, committed) = oneshot::channel();
+                let report_stall = self.stall_report();
+
                 let routed = self.unrouted().route_after_commit(async move {
                     let result = tokio::select! {
                         biased;
                         result = self.require_commit(&mut commit, deadline) => result,
                         () = overdue => {
                             self.publisher.retained.commit_in_background(commit);
-                            stall.await;
+                            report_stall.await;
                             return Ok(());
                         }
                     };
-                    // The store is no subscriber.
-                    let _ = report.send(result.and(Err(UNMATCHED)));
+
+                    // A successful commit is reported as `UNMATCHED`, because the store does not count as a subscriber.
+                    let _ = result_sender.send(result.and(Err(UNMATCHED)));
                     result
                 });
-                // A message that was routed without its commit is not acknowledged.
+
+                // If the message was routed without its commit, the sender is dropped and the publish fails.
                 routed.also_wait_for(committed.map(|result| result.unwrap_or(Err(PublishOutcome::Failed))))
             }
             Err(error) => match self.handle_failure(error) {
@@ -93,35 +105,46 @@ impl<O: Origin> RetainedPublish<O> {
         }
     }
 
-    /// MQTT 3 cannot report a timeout, so its message waits until the connection or this node's incarnation ends.
+    /// Waits for the commit. At the deadline the publish fails, except that an MQTT 3 client cannot be told so: its
+    /// message waits until the connection or this node's incarnation ends.
     async fn require_commit(&self, commit: &mut RetainedCommit, mut deadline: Instant) -> Result<(), PublishOutcome> {
         let is_mqtt_3 = self.from.connection().is_some_and(|from| from.protocol != Protocol::V5);
         let committed = loop {
             match timeout_at(deadline, &mut *commit).await {
                 Ok(committed) => break committed,
+                // The connection has ended, so no later message can overtake a retry.
                 Err(_) if self.unrouted().try_abandon() && self.from.connection().is_some() => {
                     break Err(RetainError::Unavailable);
                 }
                 Err(_) if is_mqtt_3 => deadline += COMMIT_TIMEOUT,
+                // If this node was paused, the commit has not had its full time yet.
                 Err(_) => match remaining_after_pause(&*self.publisher.lease, COMMIT_TIMEOUT) {
                     Some(remaining) => deadline = Instant::now() + remaining,
                     None => break Err(RetainError::Unavailable),
                 },
             }
         };
+
         let result = committed.or_else(|error| self.handle_failure(error));
-        if let (Err(outcome), Some(from)) = (result, self.from.connection()) {
-            self.publisher.record_rejection(from, &self.message.topic, outcome);
+        if let Err(outcome) = result
+            && let Some(connection) = self.from.connection()
+        {
+            self.publisher.record_rejection(connection, &self.message.topic, outcome);
         }
         result
     }
 
+    /// Counts the failure. Returns `Ok` if the message is routed anyway.
     fn handle_failure(&self, error: RetainError) -> Result<(), PublishOutcome> {
-        self.publisher.reject_unless_unnoticed(&self.from, &self.message, self.publisher.retained.record_failure(error))
+        let failure = self.publisher.retained.record_failure(error);
+        self.publisher.check_retain_failure(&self.from, &self.message, failure)
     }
 
-    /// The message is routed whether or not it is stored, unless it is outdated. A full queue pauses the publisher only
-    /// until its own earlier messages are routed, so that a partition without a quorum does not stop it.
+    /// Queues a QoS 0 message. It is routed after its commit, or without it if that fails or takes too long. Only a
+    /// message that the store rejects as outdated is dropped.
+    ///
+    /// If the store's queue is full, the publisher is paused only until its own earlier messages are routed, so that a
+    /// partition without a quorum does not stop it.
     async fn queue_unacknowledged(self) -> PublishProgress {
         let earlier = OptionFuture::from(self.publisher.delivery.unrouted.pending(Some(self.from.client_id())));
         let submitted = tokio::select! {
@@ -129,9 +152,11 @@ impl<O: Origin> RetainedPublish<O> {
             submitted = self.submit() => submitted,
             _ = earlier => Err(RetainError::Busy),
         };
+
         match submitted {
             Ok(mut commit) => {
-                let (overdue, stall) = (timeout(COMMIT_TIMEOUT, self.until_overdue()), self.stall_report());
+                let overdue = timeout(COMMIT_TIMEOUT, self.until_overdue());
+                let report_stall = self.stall_report();
                 self.unrouted().route_after_commit(async move {
                     tokio::select! {
                         biased;
@@ -142,7 +167,7 @@ impl<O: Origin> RetainedPublish<O> {
                         }
                         _ = overdue => {
                             self.publisher.retained.commit_in_background(commit);
-                            stall.await;
+                            report_stall.await;
                         }
                     }
                     Ok(())
@@ -161,21 +186,29 @@ impl<O: Origin> RetainedPublish<O> {
         }
     }
 
-    /// Call it once the message is queued, so that messages that stall together share one report.
+    /// Returns a future that tells the other nodes that a message is routed without its commit. Call it once the
+    /// message is queued, so that messages that stall together share one report.
     fn stall_report(&self) -> impl Future<Output = ()> + use<O> {
         let retained = self.publisher.retained.clone();
         let outdated = retained.peer_flush.stall_reports.latest();
         async move { Box::pin(retained.peer_flush.report_stall(outdated)).await }
     }
 
+    /// Returns a future that resolves [`CLOSING_TIMEOUT`] after the publisher's connection has ended.
     fn until_overdue(&self) -> impl Future<Output = ()> + use<O> {
-        let (arrival, ended) = (Instant::now(), self.unrouted().connection_end().unwrap_or_default());
-        let from = self.from.connection().cloned();
+        let arrival = Instant::now();
+        let ended = self.unrouted().connection_end().unwrap_or_default();
+        let connection = self.from.connection().cloned();
+
         async move {
             ended.cancelled().await;
-            // The messages are polled one at a time, so their timeouts must not add up.
-            let since = from.map_or(arrival, |from| *from.closing_with_commits.get_or_init(Instant::now));
-            sleep_until(since.max(arrival) + CLOSING_TIMEOUT).await;
+
+            // A connection's messages are polled one at a time. They share one start, so that their timeouts do not add up.
+            let closing_since = match connection {
+                Some(connection) => *connection.closing_with_commits.get_or_init(Instant::now),
+                None => arrival,
+            };
+            sleep_until(closing_since.max(arrival) + CLOSING_TIMEOUT).await;
         }
     }
 }

@@ -56,8 +56,12 @@ impl Publisher {
     /// so in the background, so that the client's connection is still read.
     pub(super) fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
         let _routing = self.inboxes.routing.enter();
+
+        // While a subscription changes its delivery path, a message gets an id by which its duplicate is recognized.
         let tagged = self.inboxes.tagger.tag(message);
         let message = tagged.as_ref().unwrap_or(message);
+
+        // If too many messages wait to be routed, pause the publisher and try again later.
         let has_waiting = !self.delivery.unrouted.is_empty() || !self.delivery.deferred.is_empty();
         if has_waiting && let Some(relief) = self.routing_backpressure(from.client_id()) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
@@ -66,27 +70,35 @@ impl Publisher {
                 this.route(&from, &message)
             })));
         }
+
+        // Usually none of the publisher's messages is waiting, and this one needs no lookup, so it is routed at once.
         let publisher = Some(from.client_id());
-        let own = if has_waiting { self.delivery.unrouted.bytes(publisher).0 } else { 0 };
-        if (own == 0 || Mutant::WaitingMessagesOvertaken.is_on())
+        let own_bytes = if has_waiting { self.delivery.unrouted.bytes(publisher).0 } else { 0 };
+        if (own_bytes == 0 || Mutant::WaitingMessagesOvertaken.is_on())
             && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher), None)
         {
             return progress;
         }
-        Unrouted::new(self, from, message).route_later(own == 0)
+
+        Unrouted::new(self, from, message).route_later(own_bytes == 0)
     }
 
     /// Returns a future if too many of the publisher's messages are waiting.
     pub(super) fn routing_backpressure(&self, publisher: &ClientId) -> Option<BoxFuture<'static, ()>> {
-        let (publisher, unrouted) = (Some(publisher), &self.delivery.unrouted);
-        let (own, total) = unrouted.bytes(publisher);
-        let is_full = own > 0 && (own >= UNROUTED_BYTES_MAX || total >= UNROUTED_TOTAL_BYTES_MAX);
-        let relief = is_full.then(|| unrouted.pending(publisher)).flatten().map(|pending| pending.boxed());
-        relief.or_else(|| self.delivery.deferral_backpressure(publisher))
+        let unrouted = &self.delivery.unrouted;
+        let (own_bytes, total_bytes) = unrouted.bytes(Some(publisher));
+        let is_full = own_bytes > 0 && (own_bytes >= UNROUTED_BYTES_MAX || total_bytes >= UNROUTED_TOTAL_BYTES_MAX);
+        if is_full && let Some(routed) = unrouted.pending(Some(publisher)) {
+            return Some(routed.boxed());
+        }
+
+        self.delivery.deferral_backpressure(Some(publisher))
     }
 
-    /// Returns `None` if the conditions of shared subscriptions and inboxes must be evaluated first. Without `turn`, it
-    /// also does so if a client must be looked up.
+    /// Chooses the recipients and routes the message, if that needs no wait.
+    ///
+    /// Returns `None` if the conditions of shared subscriptions and inboxes must be evaluated first. It also does so if
+    /// a client must be looked up and there is no `turn`, which holds the results of finished lookups.
     pub(super) fn try_route<O: Origin>(
         self: &Arc<Self>,
         from: &O,
@@ -94,41 +106,59 @@ impl Publisher {
         turn: Option<&Turn>,
     ) -> Option<PublishProgress> {
         let message = fields.message();
-        self.delivery.can_route(&message.topic, fields).then_some(())?;
-        let narrow = |found: &mut PatternMatch| {
-            // On another node, the will could only reach a later connection of its own client, and out of order.
-            if from.is_will() && found.client_id == *from.client_id() {
-                found.nodes.clear();
-                if found.inboxes.is_empty() {
-                    return true;
-                }
-            }
-            let Some(turn) = turn else { return self.locator.try_narrow(from.incarnation(), found) };
-            turn.locations.narrow(found);
-            true
-        };
+        if !self.delivery.can_route(&message.topic, fields) {
+            return None;
+        }
+
+        // A pattern route, such as `devices/{id}/#`, is announced by many nodes but names one client. The planner calls
+        // `narrow` for each match, to keep only that client's node and inbox group.
         let follows_pattern = Cell::new(false);
         let narrow = |found: &mut PatternMatch| {
-            let is_located = narrow(found);
-            follows_pattern.set(follows_pattern.get() || !found.nodes.is_empty() || !found.inboxes.is_empty());
+            let is_located = self.narrow_to_client(from, turn, found);
+            if !found.nodes.is_empty() || !found.inboxes.is_empty() {
+                follows_pattern.set(true);
+            }
             is_located
         };
-        let mut spread =
+        let mut fan_out =
             self.peers.plan_narrowed_fan_out(&message.topic, message.qos, from.client_hash(), fields, &narrow)?;
+
+        // If another node may repeat this message, both must choose the same members of shared subscriptions.
         if let Some(key) = self.affinity_key(from) {
             let stable = self.peers.plan_event_fan_out(&message.topic, &key, fields);
-            spread = with_shared_destinations(spread, stable, from.client_hash());
+            fan_out = with_shared_destinations(fan_out, stable, from.client_hash());
         }
-        let spread = spread.with_tentative(follows_pattern.get() && is_match_reported(from, message.qos));
-        if_complete(fields, spread).map(|spread| self.route_as_planned(from, fields, spread, turn))
+
+        // The named client may not be subscribed. A tentative plan makes its destinations report whether it is.
+        let fan_out = fan_out.with_tentative(follows_pattern.get() && is_match_reported(from, message.qos));
+        if_complete(fields, fan_out).map(|fan_out| self.route_as_planned(from, fields, fan_out, turn))
     }
 
-    /// Returns what chooses the members of shared subscriptions, if another node may repeat the message.
+    /// Reduces a pattern route's destinations to those of the client that it names. Returns false if that client must
+    /// be looked up first.
+    #[inline]
+    fn narrow_to_client<O: Origin>(&self, from: &O, turn: Option<&Turn>, found: &mut PatternMatch) -> bool {
+        // On another node, a will could only reach a later connection of its own client, and out of order.
+        if from.is_will() && found.client_id == *from.client_id() {
+            found.nodes.clear();
+            if found.inboxes.is_empty() {
+                return true;
+            }
+        }
+
+        let Some(turn) = turn else { return self.locator.try_narrow(from.incarnation(), found) };
+        turn.locations.narrow(found);
+        true
+    }
+
+    /// Returns the key whose hash chooses the members of shared subscriptions. Only a republished message and a will
+    /// have one, because another node may repeat them.
     fn affinity_key<O: Origin>(&self, from: &O) -> Option<ClientId> {
         match from.republished_id() {
             Some(_) if self.config.shared_strategy == Strategy::HashOfClient => Some(from.client_id().clone()),
             Some(id) => ClientId::new(&id.to_string()).ok(),
-            None => from.will_id().is_some_and(is_will_id).then(|| from.client_id().clone()),
+            None if from.will_id().is_some_and(is_will_id) => Some(from.client_id().clone()),
+            None => None,
         }
     }
 
@@ -137,103 +167,134 @@ impl Publisher {
         &self,
         from: &O,
         topic: &str,
-        spread: &FanOut,
+        fan_out: &FanOut,
     ) -> Option<BoxFuture<'static, bool>> {
         let guard = from.connection()?.will_guard()?;
-        let mut nodes: Vec<_> = spread.peers.iter().map(|(node, _)| *node).collect();
-        if !spread.inboxes.is_empty() {
+        let mut nodes: Vec<_> = fan_out.peers.iter().map(|(node, _)| *node).collect();
+        if !fan_out.inboxes.is_empty() {
             // A session that reads this message from its inbox receives a QoS 0 will from its node.
-            nodes.extend(
-                guard
-                    .qos_0_topics()
-                    .into_iter()
-                    .flat_map(|will| self.peers.will_recipients(will, from.client_id()).nodes),
-            );
+            for will_topic in guard.qos_0_topics() {
+                nodes.extend(self.peers.will_recipients(will_topic, from.client_id()).nodes);
+            }
         }
         guard.wait_for(topic, nodes)
     }
 
-    /// If the queue to a peer or an inbox group is full, this first waits for capacity, which slows the publisher down.
+    /// Sends the message to the planned nodes, inbox groups and spools. If the queue to a peer or an inbox group is
+    /// full, this first waits for capacity, which slows the publisher down.
     fn route_as_planned<O: Origin>(
         self: &Arc<Self>,
         from: &O,
         fields: &MessageFields<'_>,
-        spread: FanOut,
+        fan_out: FanOut,
         turn: Option<&Turn>,
     ) -> PublishProgress {
         let message = fields.message();
-        if let Some(flushed) = self.wait_for_previous_wills(from, &message.topic, &spread) {
+        if let Some(flushed) = self.wait_for_previous_wills(from, &message.topic, &fan_out) {
             return Unrouted::new(self, from, message).route_after_wills(flushed, turn.cloned());
         }
-        let mut spread = spread.with_publisher(from.client_id());
-        if from.is_source() {
-            // Every node recognizes a source by this hash, which the plan has only for shared subscriptions.
-            spread.local.client_hash = from.client_hash();
-            spread.peers.iter_mut().for_each(|(_, part)| part.client_hash = from.client_hash());
-        }
-        if from.is_will() {
-            spread.local.will_incarnation = Some(from.incarnation());
-            spread.peers.iter_mut().for_each(|(_, part)| part.will_incarnation = Some(from.incarnation()));
-        }
+
+        let mut fan_out = fan_out.with_publisher(from.client_id());
+        mark_source_or_will(from, &mut fan_out);
+
+        // Recipients recognize a repeated message by its id. A will or a republished message has the same id on every
+        // node that sends it.
         if message.qos == QoS::ExactlyOnce || from.republished_id().is_some() {
             let next_id = || self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1);
             let stable_id = from.will_id().filter(|id| is_will_id(*id)).or(from.republished_id());
-            spread = spread.with_message_id(stable_id.unwrap_or_else(next_id));
+            fan_out = fan_out.with_message_id(stable_id.unwrap_or_else(next_id));
         }
-        let noted = from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
-        if noted.is_some() && !spread.inboxes.is_empty() {
-            // The inbox groups copy this message after its PUBREC, so it may still find a subscriber.
-            spread = spread.with_tentative(false);
+
+        // A persistent session's QoS 2 message is committed in the publisher's own group, with its packet identifier.
+        // The other groups copy it after the PUBREC, so they cannot report whether it found a subscriber.
+        let qos_2_receipt =
+            from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
+        if qos_2_receipt.is_some() && !fan_out.inboxes.is_empty() {
+            fan_out = fan_out.with_tentative(false);
         }
-        let is_tentative = spread.local.is_tentative;
-        let recorded = |progress| if is_tentative { record_match_later(from, message, progress) } else { progress };
-        if spread.inboxes.is_empty() && noted.is_none() && from.exports().is_none() {
-            return recorded(self.route_to_nodes(from, fields, spread, false));
+        let is_tentative = fan_out.local.is_tentative;
+        let with_match_recorded =
+            |progress| if is_tentative { record_match_later(from, message, progress) } else { progress };
+
+        // The usual case: nothing has to be committed.
+        if fan_out.inboxes.is_empty() && qos_2_receipt.is_none() && from.exports().is_none() {
+            return with_match_recorded(self.route_to_nodes(from, fields, fan_out, false));
         }
-        let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.local.id);
-        let has_inboxes = !wanting.is_empty();
-        // A QoS 0 message never waits for the inbox groups.
-        let (wanting, unawaited) =
-            if message.qos == QoS::AtMostOnce { (Vec::new(), wanting) } else { (wanting, Vec::new()) };
-        let required = from.exports().filter(|planned| planned.is_required());
-        let spooling = required.into_iter().flat_map(|planned| self.exporter.groups_of(planned));
-        let room = match &noted {
+
+        // A QoS 0 message never waits for the inbox groups, so it is written to them in the background.
+        let groups = std::mem::take(&mut fan_out.inboxes);
+        let id = fan_out.local.id;
+        let has_inboxes = !groups.is_empty();
+        let (groups, background_groups) =
+            if message.qos == QoS::AtMostOnce { (Vec::new(), groups) } else { (groups, Vec::new()) };
+
+        // Every group that the message is proposed to must have capacity, including those of the sinks' spools.
+        let required_exports = from.exports().filter(|planned| planned.is_required());
+        let spool_groups = required_exports.into_iter().flat_map(|planned| self.exporter.groups_of(planned));
+        let capacity = match &qos_2_receipt {
             // The ended session cannot record the packet identifier. The client will resend the message.
             Some((connection, _)) if connection.session.has_ended() => {
                 return PublishProgress::Complete(PublishOutcome::Failed);
             }
-            Some((connection, _)) => self
-                .inboxes
-                .wait_for_capacity(connection.session.inbox.iter().map(|link| link.group.id).chain(spooling)),
-            None => self.inboxes.wait_for_capacity(wanting.iter().map(|(group, _)| *group).chain(spooling)),
+            Some((connection, _)) => {
+                let own_group = connection.session.inbox.iter().map(|link| link.group.id);
+                self.inboxes.wait_for_capacity(own_group.chain(spool_groups))
+            }
+            None => self.inboxes.wait_for_capacity(groups.iter().map(|(group, _)| *group).chain(spool_groups)),
         };
-        if let Some(room) = room {
-            return Unrouted::new(self, from, message).route_after(room, turn.cloned());
+        if let Some(capacity) = capacity {
+            return Unrouted::new(self, from, message).route_after(capacity, turn.cloned());
         }
-        if let Some(republished) = from.republished().filter(|one| has_inboxes && one.id.is_some()) {
+
+        // A republish sink commits the message itself, with its record's sequence number. Leave the write to it.
+        if let Some(republished) = from.republished()
+            && has_inboxes
+            && republished.id.is_some()
+        {
             let pending = self.inboxes.pending_writes.begin();
-            *republished.inbox_write.lock() = Some(InboxWrite { message: message.clone(), groups: wanting, pending });
+            *republished.inbox_write.lock() = Some(InboxWrite { message: message.clone(), groups, pending });
+
             let exported = OptionFuture::from(self.write_exports(from, message.qos));
             return self
-                .route_to_nodes(from, fields, spread, true)
-                .also_wait_for(exported.map(|done| done.unwrap_or(Ok(()))));
+                .route_to_nodes(from, fields, fan_out, true)
+                .also_wait_for(exported.map(|result| result.unwrap_or(Ok(()))));
         }
-        let Some(noted) = noted else {
-            // Write to the inboxes before routing to the nodes. If a subscription changes to QoS 0 concurrently, that
-            // change either waits for this write or is seen by `route_to_nodes`.
-            self.inbox_writer.write_in_background(from, message, unawaited);
-            let written = (!wanting.is_empty()).then(|| self.inbox_writer.write_message(from, message, id, wanting));
-            let exported = self.write_exports(from, message.qos);
-            let direct = self.route_to_nodes(from, fields, spread, has_inboxes);
-            let queued = written.into_iter().fold(direct, PublishProgress::also_wait_for);
-            return recorded(exported.into_iter().fold(queued, PublishProgress::also_wait_for));
-        };
-        let pending = has_inboxes.then(|| self.inboxes.pending_writes.begin());
-        let direct = recorded(self.route_to_nodes(from, fields, spread, has_inboxes));
-        let (this, message, exports) = (self.clone(), message.clone(), from.exports().cloned());
-        direct.after_dispatch(move |direct| {
-            this.inbox_writer.commit_qos_2(noted, (message, id), wanting, exports.as_deref(), direct, pending)
-        })
+
+        // A persistent session's QoS 2 message is dispatched to the nodes first, and then committed.
+        if let Some(qos_2_receipt) = qos_2_receipt {
+            let pending = if has_inboxes { Some(self.inboxes.pending_writes.begin()) } else { None };
+            let direct = with_match_recorded(self.route_to_nodes(from, fields, fan_out, has_inboxes));
+
+            let this = self.clone();
+            let message = message.clone();
+            let exports = from.exports().cloned();
+            return direct.after_dispatch(move |direct| {
+                this.inbox_writer.commit_qos_2(
+                    qos_2_receipt,
+                    (message, id),
+                    groups,
+                    exports.as_deref(),
+                    direct,
+                    pending,
+                )
+            });
+        }
+
+        // Any other message is written to the inboxes before it is routed to the nodes. If a subscription changes to
+        // QoS 0 concurrently, that change either waits for this write or is seen by `route_to_nodes`.
+        self.inbox_writer.write_in_background(from, message, background_groups);
+        let written =
+            if groups.is_empty() { None } else { Some(self.inbox_writer.write_message(from, message, id, groups)) };
+        let exported = self.write_exports(from, message.qos);
+
+        let mut progress = self.route_to_nodes(from, fields, fan_out, has_inboxes);
+        if let Some(written) = written {
+            progress = progress.also_wait_for(written);
+        }
+        if let Some(exported) = exported {
+            progress = progress.also_wait_for(exported);
+        }
+        with_match_recorded(progress)
     }
 
     /// Delivers the message to the sessions that receive it without an inbox, on this node and on the others.
@@ -241,55 +302,71 @@ impl Publisher {
         self: &Arc<Self>,
         from: &O,
         fields: &MessageFields<'_>,
-        spread: FanOut,
+        fan_out: FanOut,
         has_inboxes: bool,
     ) -> PublishProgress {
-        let (message, session) = (fields.message(), from.connection().map(|connection| &*connection.session));
-        // So far, only the conditions of inboxes and shared subscriptions have been evaluated.
+        let message = fields.message();
+        let session = from.connection().map(|connection| &*connection.session);
+
+        // So far, only the conditions of inboxes and shared subscriptions have been evaluated. If that exceeded the
+        // evaluation limits, a persistent session may have missed the message.
         if fields.exceeds_limits()
             && message.qos > QoS::AtMostOnce
             && self.has_inbox_route(from.client_id(), &message.topic)
         {
             self.metrics.record_loss(Loss::of_client(LossReason::EvaluationFailed, from.client_id()), 1);
         }
-        let mut slow = Backpressure::default();
+
+        // Deliver to this node's sessions.
+        let mut congested = Backpressure::default();
         let DeliverySummary { matched, unserved } =
-            self.delivery.deliver(message, fields, session, &spread.local, &mut slow);
-        let peers_decide = spread.local.is_tentative && !matched && unserved.is_empty();
-        let matched = matched || !spread.peers.is_empty();
-        if !spread.local.is_tentative {
+            self.delivery.deliver(message, fields, session, &fan_out.local, &mut congested);
+        let peers_decide = fan_out.local.is_tentative && !matched && unserved.is_empty();
+        let matched = matched || !fan_out.peers.is_empty();
+        if !fan_out.local.is_tentative {
             record_match(from, message, matched || has_inboxes);
         }
+
+        // QoS 0 waits for the other nodes only if an HTTP caller needs to know whether the message matched.
         if message.qos == QoS::AtMostOnce {
-            if peers_decide && !has_inboxes && !spread.peers.is_empty() {
-                return accept_after_responses(self.peers.publish_to_peers_with_acks(message.clone(), spread.peers));
+            if peers_decide && !has_inboxes && !fan_out.peers.is_empty() {
+                return accept_after_responses(self.peers.publish_to_peers_with_acks(message.clone(), fan_out.peers));
             }
-            self.peers.publish_to_peers(message.clone(), spread.peers);
+            self.peers.publish_to_peers(message.clone(), fan_out.peers);
             return PublishProgress::Complete(PublishOutcome::Accepted { matched: matched || has_inboxes });
         }
-        let (is_rejected, backpressure) = (slow.is_rejected(), self.delivery.backpressure_wait(slow));
+
+        let is_rejected = congested.is_rejected();
+        let backpressure = self.delivery.backpressure_wait(congested);
+
         // Fast path for the usual case on a single node: the acknowledgement need not wait for any other node.
-        if unserved.is_empty() && !is_rejected && self.peers.has_no_remote_targets(&spread) {
+        if unserved.is_empty() && !is_rejected && self.peers.has_no_remote_targets(&fan_out) {
             return self.accept_under_lease(message.qos, from.incarnation(), matched, backpressure);
         }
+
+        // Queue the message for the other nodes.
         let guard = from.connection().and_then(|connection| connection.will_guard());
-        let mut queued = self.peers.clone().publish_guarded(message.clone(), spread, guard);
+        let mut queued = self.peers.clone().publish_guarded(message.clone(), fan_out, guard);
         let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
-        let here =
+        let local =
             LocalResult { matched, peers_decide, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
-        // Another node can still reject the message. A source then repeats it, so its next one must not be sent yet.
+
+        // Under the policy `reject`, another node can still reject the message. A source then repeats it, so its next
+        // message must wait for the outcome.
         let must_settle = self.config.queue_policy == QueuePolicy::Reject && from.is_source();
-        let follow = move |charge: PendingAcks| match this.acknowledge(charge, here, message, incarnation) {
-            PublishProgress::Pending(outcome) if must_settle => {
-                PublishProgress::Preparing(PreDispatchFuture(Box::pin(outcome.map(PublishProgress::Complete))))
-            }
-            progress => progress,
-        };
+        let acknowledge_queued =
+            move |pending_acks: PendingAcks| match this.acknowledge(pending_acks, local, message, incarnation) {
+                PublishProgress::Pending(outcome) if must_settle => {
+                    PublishProgress::Preparing(PreDispatchFuture(Box::pin(outcome.map(PublishProgress::Complete))))
+                }
+                progress => progress,
+            };
+
         // The peer queues usually have capacity, so poll once before allocating a future.
         match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(charge) => follow(charge),
+            Poll::Ready(pending_acks) => acknowledge_queued(pending_acks),
             Poll::Pending => {
-                PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move { follow(queued.await) })))
+                PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move { acknowledge_queued(queued.await) })))
             }
         }
     }
@@ -299,30 +376,35 @@ impl Publisher {
     /// nodes.
     fn acknowledge(
         self: Arc<Self>,
-        charge: PendingAcks,
-        here: LocalResult,
+        pending_acks: PendingAcks,
+        local: LocalResult,
         message: Arc<Message>,
         incarnation: Incarnation,
     ) -> PublishProgress {
-        let LocalResult { matched, peers_decide, unserved, client_hash, backpressure, is_rejected } = here;
+        let LocalResult { matched, peers_decide, unserved, client_hash, backpressure, is_rejected } = local;
         // The message also counts as matched if it was queued for another node, including one that subscribed after the
         // recipients were chosen.
-        let matched = matched || charge.nodes > 0;
-        if charge.nodes == 0 && unserved.is_empty() && backpressure.is_none() && !is_rejected {
+        let matched = matched || pending_acks.nodes > 0;
+        if pending_acks.nodes == 0 && unserved.is_empty() && backpressure.is_none() && !is_rejected {
             return self.accept_under_lease(message.qos, incarnation, matched, None);
         }
+
         let deliveries = Box::pin(async move {
-            let PeerAcks { unserved: elsewhere, rejected, unmatched } = charge.acks.await;
-            let mut taken = if is_rejected || rejected { Err(REJECTED_LATE) } else { Ok(()) };
-            let here = unserved.into_iter().map(|group| unserved_locally(group, client_hash));
-            for one in here.chain(elsewhere) {
+            let PeerAcks { unserved: unserved_on_peers, rejected, unmatched } = pending_acks.acks.await;
+            let mut result = if is_rejected || rejected { Err(REJECTED_LATE) } else { Ok(()) };
+
+            // Offer the message again to each shared subscription whose chosen node had no member for it.
+            let unserved_here = unserved.into_iter().map(|group| unserved_locally(group, client_hash));
+            for group in unserved_here.chain(unserved_on_peers) {
                 // Boxed, because few messages need this future and it would enlarge the future of every publish.
-                taken = taken.and(Box::pin(self.shared.redispatch_or_reject(&message, one)).await);
+                result = result.and(Box::pin(self.shared.redispatch_or_reject(&message, group)).await);
             }
+
             if let Some(backpressure) = backpressure {
                 backpressure.await;
             }
-            taken?;
+
+            result?;
             require_lease(message.qos, &*self.lease, incarnation).await?;
             if peers_decide && unmatched { Err(UNMATCHED) } else { Ok(()) }
         });
@@ -355,5 +437,20 @@ impl Publisher {
             require_lease(qos, &*lease, incarnation).await
         });
         PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
+    }
+}
+
+/// Tells every recipient node if the message comes from a source, or is a will.
+#[inline(always)]
+fn mark_source_or_will<O: Origin>(from: &O, fan_out: &mut FanOut) {
+    if from.is_source() {
+        // Every node recognizes a source by this hash, which the plan has only for shared subscriptions.
+        fan_out.local.client_hash = from.client_hash();
+        fan_out.peers.iter_mut().for_each(|(_, delivery)| delivery.client_hash = from.client_hash());
+    }
+
+    if from.is_will() {
+        fan_out.local.will_incarnation = Some(from.incarnation());
+        fan_out.peers.iter_mut().for_each(|(_, delivery)| delivery.will_incarnation = Some(from.incarnation()));
     }
 }

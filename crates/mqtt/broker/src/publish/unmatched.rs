@@ -43,12 +43,12 @@ pub(super) fn record_match_later<O: Origin>(
     let record = move |outcome: PublishOutcome| {
         let PublishOutcome::Accepted { matched } = outcome else { return Err(outcome) };
         record_on(&connection, &message, matched || is_exported);
-        matched.then_some(()).ok_or(UNMATCHED)
+        if matched { Ok(()) } else { Err(UNMATCHED) }
     };
     progress.after_dispatch(move |progress| {
         // Most messages to a device take the first arm, whose future is much smaller.
         let deliveries = match progress {
-            PublishProgress::Pending(later) => later.map(record).boxed(),
+            PublishProgress::Pending(outcome) => outcome.map(record).boxed(),
             other => other.outcome().map(record).boxed(),
         };
         PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })

@@ -48,25 +48,32 @@ impl<O: Origin> Unrouted<O> {
         Unrouted { in_flight: Some(guard), ..self }
     }
 
-    /// `is_first` is true if none of the publisher's messages is waiting.
+    /// Starts the message's lookups, and routes it when they are done. Usually that happens in the background, but some
+    /// publishers without a connection wait for it. `is_first` is true if none of the publisher's messages is waiting.
     pub(super) fn route_later(self, is_first: bool) -> PublishProgress {
         let pending = self.begin_lookups();
-        let caller_waits = match self.from.is_source() {
+        let caller_waits = if self.from.is_source() {
             // A source repeats a rejected message, so its next one must not be accepted yet.
-            true => !pending.has_lookups() || self.publisher.config.queue_policy == QueuePolicy::Reject,
+            !pending.has_lookups() || self.publisher.config.queue_policy == QueuePolicy::Reject
+        } else {
             // Concurrent HTTP requests have no order, even if they use one client id.
-            false => pending.has_lookups() && self.from.connection().is_none(),
+            pending.has_lookups() && self.from.connection().is_none()
         };
-        if !(is_first && caller_waits) {
-            let ended = pending.has_lookups().then(|| self.connection_end()).flatten();
-            // A retained successor can be stored while this message waits.
-            let in_flight = self.publisher.retained.in_flight.track(&self.message.topic);
-            return self.holding(in_flight).enqueue(async move { Ok(locate_until(pending, ended).await) });
+        if is_first && caller_waits {
+            return preparing(
+                async move { self.route(Turn { locations: pending.finish().await, is_queued: false }).await },
+            );
         }
-        preparing(async move { self.route(Turn { locations: pending.finish().await, is_queued: false }).await })
+
+        let ended = if pending.has_lookups() { self.connection_end() } else { None };
+
+        // A later retained message on this topic can be stored while this one waits. New subscriptions must know that.
+        let in_flight = self.publisher.retained.in_flight.track(&self.message.topic);
+        self.holding(in_flight).enqueue(async move { Ok(locate_until(pending, ended).await) })
     }
 
-    /// The lookups follow the commit, so that a client that subscribes after them finds the message in the store.
+    /// Routes a retained message in the background once `commit` succeeds. The lookups follow the commit, so that a
+    /// client that subscribes after them finds the message in the store.
     pub(super) fn route_after_commit(
         self,
         commit: impl Future<Output = Result<(), PublishOutcome>> + Send + 'static,
@@ -79,6 +86,7 @@ impl<O: Origin> Unrouted<O> {
         if self.publisher.peers.pattern_matches(&self.message.topic, self.message.qos).is_empty() {
             return self.enqueue(located);
         }
+
         // The queue polls one message at a time, so lookups overlap only in tasks.
         let task = self.publisher.publish_tasks.spawn(located);
         self.enqueue(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) })
@@ -98,8 +106,11 @@ impl<O: Origin> Unrouted<O> {
         self,
         ready: impl Future<Output = Result<Locations, PublishOutcome>> + Send + 'static,
     ) -> PublishProgress {
-        let (unrouted, (dispatched, progress)) = (self.publisher.delivery.unrouted.clone(), oneshot::channel());
+        let unrouted = self.publisher.delivery.unrouted.clone();
+        let (sender, receiver) = oneshot::channel();
         let (client_id, bytes) = (self.from.client_id().clone(), counted_bytes(&self.message) as usize);
+
+        // The queue polls this future once the publisher's earlier messages are routed.
         unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {
             let _in_flight = self.in_flight.clone();
             let ready = ready.await;
@@ -110,10 +121,11 @@ impl<O: Origin> Unrouted<O> {
                 Ok(locations) => self.route(Turn { locations, is_queued: true }).await,
                 Err(outcome) => PublishProgress::Complete(outcome),
             };
-            let _ = dispatched.send(progress.dispatched().await);
+            let _ = sender.send(progress.dispatched().await);
         });
+
         let deliveries = Box::pin(async move {
-            match progress.await.map_err(|_| PublishOutcome::Failed)?.outcome().await {
+            match receiver.await.map_err(|_| PublishOutcome::Failed)?.outcome().await {
                 PublishOutcome::Accepted { matched: true } => Ok(()),
                 other => Err(other),
             }
@@ -121,11 +133,14 @@ impl<O: Origin> Unrouted<O> {
         PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
     }
 
+    /// Returns true if an earlier message of the connection has failed. The client will resend it, so this one must not
+    /// be routed ahead of it.
     fn follows_abandoned_message(&self) -> bool {
         self.message.qos > QoS::AtMostOnce
             && self.from.connection().is_some_and(|from| from.has_abandoned_publish.load(Ordering::Relaxed))
     }
 
+    /// Evaluates the conditions and routes the message, now that its turn has come.
     fn route(self, turn: Turn) -> PreDispatchFuture {
         let Unrouted { publisher, from, mut message, .. } = self;
         PreDispatchFuture(Box::pin(async move {
@@ -148,7 +163,8 @@ impl<O: Origin> Unrouted<O> {
         }))
     }
 
-    /// Routes the message again once a full inbox group has capacity.
+    /// Routes the message again once a full inbox group has capacity. After a timeout the publish fails, unless the
+    /// message is queued and cannot be abandoned.
     pub(super) fn route_after(self, capacity: CapacityWait, turn: Option<Turn>) -> PublishProgress {
         preparing(async move {
             let has_capacity = timeout_after_pause(&*self.publisher.lease, CAPACITY_TIMEOUT, capacity).await.is_ok();
@@ -182,8 +198,9 @@ impl<O: Origin> Unrouted<O> {
         })
     }
 
-    /// Returns false if the queued message must keep waiting, because its retry would follow later messages. That wait
-    /// ends with the publisher's connection or this node's incarnation.
+    /// Decides whether a queued message that has timed out may fail. Its publisher's later messages may already be
+    /// accepted, and a retry would follow them. So this returns false, and the message keeps waiting, until the
+    /// publisher's connection or this node's incarnation has ended.
     pub(super) fn try_abandon(&self) -> bool {
         let Some(connection) = self.from.connection() else {
             return !self.from.is_source() || self.publisher.lease.has_ended(self.from.incarnation());

@@ -112,7 +112,7 @@ struct Scheduler {
 impl Retained {
     /// Sends retained messages to new subscriptions for as long as it is polled. Only the first call has any effect.
     pub async fn run(self: Arc<Self>) {
-        let Some(mut waiting) = self.command_receiver.lock().take() else { return };
+        let Some(mut commands) = self.command_receiver.lock().take() else { return };
         let mut scheduler = Scheduler::default();
         loop {
             while scheduler.reading.len() < READ_CONCURRENCY
@@ -125,7 +125,7 @@ impl Retained {
             }
             let released_at = scheduler.held_back.front().map(|(at, _)| *at);
             tokio::select! {
-                asked = waiting.recv() => match asked {
+                command = commands.recv() => match command {
                     Some(SchedulerCommand::RetainedRequest(request)) => self.schedule_request(&mut scheduler, request),
                     Some(SchedulerCommand::HeldBack(connection)) => {
                         scheduler.held_back.push_back((Instant::now() + HOLD_BACK_TIMEOUT, connection));
@@ -135,7 +135,7 @@ impl Retained {
                     }
                     None => return,
                 },
-                Some(after) = scheduler.reading.join_next(), if !scheduler.reading.is_empty() => match after {
+                Some(outcome) = scheduler.reading.join_next(), if !scheduler.reading.is_empty() => match outcome {
                     Ok(PageOutcome::NextPage(request)) => scheduler.ready.push_back(request),
                     Ok(PageOutcome::RetryLater(request)) => {
                         scheduler.delayed.spawn(self.clone().back_off(request));
@@ -166,11 +166,11 @@ impl Retained {
     fn schedule_request(&self, scheduler: &mut Scheduler, mut request: Box<RetainedRequest>) {
         request.has_started = false;
         match scheduler.waiting_by_connection.get_mut(&request.connection.number) {
-            Some(behind) if behind.len() >= REQUESTS_PER_CONNECTION_MAX => {
+            Some(queue) if queue.len() >= REQUESTS_PER_CONNECTION_MAX => {
                 self.metrics.record_dropped(DropReason::RetainedUnavailable);
                 self.release_live_messages(&request.connection);
             }
-            Some(behind) => behind.push_back(request),
+            Some(queue) => queue.push_back(request),
             None => {
                 scheduler.waiting_by_connection.insert(request.connection.number, VecDeque::new());
                 scheduler.ready.push_back(request);
@@ -179,7 +179,9 @@ impl Retained {
     }
 
     fn finish_request(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
-        if let Some(link) = served.connection.session.inbox.as_ref().filter(|_| served.qos > QoS::AtMostOnce) {
+        if let Some(link) = &served.connection.session.inbox
+            && served.qos > QoS::AtMostOnce
+        {
             link.end_retained_copy(&served.filter);
         }
         self.start_next_request(scheduler, served);
@@ -206,13 +208,17 @@ impl Retained {
 
     /// Removes the oldest session from the list of those that hold back newly published messages, and releases the
     /// messages if they were held for at least `longest`.
-    fn release_oldest_session(&self, scheduler: &mut Scheduler, longest: Duration) {
+    fn release_oldest_session(&self, scheduler: &mut Scheduler, held_min: Duration) {
         if let Some((_, connection)) = scheduler.held_back.pop_front() {
-            self.release_overdue(&connection, longest);
+            self.release_overdue(&connection, held_min);
         }
     }
 
-    /// Later wills supersede the stored messages. Returns a round if earlier ones must be committed first.
+    /// Prepares a request's first turn, and does nothing on later ones. From now on, live messages supersede stored
+    /// ones.
+    ///
+    /// Returns the argument for [`Self::flush_peers`] if messages that were delivered without their commit must reach
+    /// the store before it is read.
     fn start_once(&self, request: &mut RetainedRequest) -> Option<u64> {
         if std::mem::replace(&mut request.has_started, true) {
             return None;
@@ -236,6 +242,7 @@ impl Retained {
             return self.retry_or_abandon(request);
         }
         request.connection.session.begin_retained_read(request.subscribe);
+
         let RetainedRequest { candidates, filter, next, .. } = &mut *request;
         if !candidates.seek(&**store, filter, next).await {
             return PageOutcome::Finished(request);
@@ -251,23 +258,27 @@ impl Retained {
     }
 
     async fn queue_page(&self, page: RetainedPage, mut request: Box<RetainedRequest>) -> PageOutcome {
+        // Pair each message with its age. The page lists the ages of recently stored messages only, by index.
         let mut recent = page.recent.into_iter().peekable();
-        let mut kept_ago = |place| recent.next_if(|(recent, _)| *recent == place).map(|(_, ago)| ago);
-        let messages =
-            page.messages.into_iter().enumerate().map(|(place, message)| (Arc::new(message), kept_ago(place)));
-        let mut messages: Vec<_> = messages.collect();
+        let mut messages = Vec::with_capacity(page.messages.len());
+        for (index, message) in page.messages.into_iter().enumerate() {
+            let age = recent.next_if(|(recent_index, _)| *recent_index == index).map(|(_, age)| age);
+            messages.push((Arc::new(message), age));
+        }
+
+        // Remove the messages that this subscription must not receive.
         messages
             .retain(|(message, _)| request.connection.passes_read_check(&message.topic, request.qos.min(message.qos)));
         if self.subscriptions.is_no_local(&request.connection.session, &request.filter) {
-            // MQTT-3.8.3-3. No live copy supersedes these.
+            // The client's own messages are not sent to it (MQTT-3.8.3-3), so no live copy supersedes them.
             messages.retain(|(message, _)| !request.connection.session.is_own_since(request.subscribe, message));
         }
         if let Some(condition) = self.subscriptions.condition_of(&request.connection.session, &request.filter) {
-            for (message, kept_ago) in std::mem::take(&mut messages) {
+            for (message, age) in std::mem::take(&mut messages) {
                 let passes = |fields: &MessageFields<'_>| if_complete(fields, fields.passes(&condition));
                 // The store does not keep the publisher.
                 if self.evaluator.run(&message, None, passes).await {
-                    messages.push((message, kept_ago));
+                    messages.push((message, age));
                 }
                 tokio::task::consume_budget().await;
             }
@@ -275,30 +286,36 @@ impl Retained {
         if messages.is_empty() {
             request.record_progress();
         }
+
+        // Stop before the first message that would overtake an earlier one of its topic. A retry continues there.
         let delayed = self.first_delayed(&mut request, &messages).await;
         messages.truncate(delayed.unwrap_or(usize::MAX));
+
+        // Queue the messages. Those for a persistent session's inbox are copied in runs, and the others one by one.
         let (session, granted) = (request.connection.session.clone(), request.qos);
         let is_copied = |message: &Message| session.reads_from_inbox(granted.min(message.qos));
         let mut done = 0;
-        while let Some((message, kept_ago)) = messages.get(done) {
+        while let Some((message, age)) = messages.get(done) {
             // The page may hold messages that were published after the subscription ended.
             if self.is_cancelled(&request) {
                 request.advance_past(&messages[..done]);
                 return self.pause_or_finish(request);
             }
+
             let copies = messages[done..].iter().take_while(|(message, _)| is_copied(message)).count();
-            let taken = match copies {
-                0 => self.queue_message(&mut request, message, *kept_ago).map(usize::from),
+            let queued = match copies {
+                0 => self.queue_message(&mut request, message, *age).map(usize::from),
                 _ => request.copy_to_inbox(&messages[done..done + copies]).await,
             };
-            match taken {
+
+            match queued {
                 Ok(0) => {
                     request.advance_past(&messages[..done]);
                     return if copies > 0 { self.retry_or_abandon(request) } else { PageOutcome::RetryLater(request) };
                 }
-                Ok(taken) => {
+                Ok(queued) => {
                     request.record_progress();
-                    done += taken;
+                    done += queued;
                 }
                 Err(SessionClosed) => {
                     request.advance_past(&messages[..done]);
@@ -306,6 +323,7 @@ impl Retained {
                 }
             }
         }
+
         if delayed.is_some() {
             request.advance_past(&messages);
             return PageOutcome::RetryLater(request);
@@ -335,6 +353,7 @@ impl Retained {
         if recent.is_empty() || request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT) {
             return None;
         }
+
         let mut delayed = Box::pin(self.in_flight.delayed(recent)).await;
         delayed.retain(|topic| !session.is_superseded(topic));
         let index = messages.iter().position(|(message, _)| delayed.contains(message.topic.as_str()))?;
@@ -348,23 +367,27 @@ impl Retained {
         &self,
         request: &mut RetainedRequest,
         message: &Arc<Message>,
-        kept_ago: Option<Duration>,
+        age: Option<Duration>,
     ) -> Result<bool, SessionClosed> {
         if !self.has_queue_capacity(request) {
             return Ok(false);
         }
-        if let Some(kept_ago) = kept_ago {
+
+        // A recently stored message may also reach the client live, and must not be sent twice.
+        if let Some(age) = age {
             if request.connection.session.is_superseded(&message.topic) {
                 return Ok(true);
             }
-            if request.should_await_live(kept_ago) {
+            if request.should_await_live(age) {
                 return Ok(false);
             }
         }
+
         let (qos, now) = (request.qos.min(message.qos), self.lease.now());
         if !self.delivery.charge_delivery(qos) {
             return Ok(true);
         }
+
         let session = &request.connection.session;
         let mut delivery = Delivery {
             retain: true,
@@ -473,20 +496,22 @@ impl RetainedRequest {
     }
 
     fn record_progress(&mut self) {
-        (self.last_progress_at, self.retry_delay, self.awaiting_live_since) = (Instant::now(), RETRY_DELAY, None);
+        self.last_progress_at = Instant::now();
+        self.retry_delay = RETRY_DELAY;
+        self.awaiting_live_since = None;
     }
 
     /// Returns true if a retained message of this age may still reach the subscriber through normal routing, so that it
     /// must be checked again later. A publish is routed and acknowledged shortly after the message is stored.
-    pub(super) fn should_await_live(&mut self, kept_ago: Duration) -> bool {
-        let may_come = kept_ago < LIVE_DELIVERY_WINDOW && kept_ago <= self.created_at.elapsed() + ROUTING_ALLOWANCE;
+    pub(super) fn should_await_live(&mut self, age: Duration) -> bool {
+        let may_arrive_live = age < LIVE_DELIVERY_WINDOW && age <= self.created_at.elapsed() + ROUTING_ALLOWANCE;
         // The wait is bounded even for a topic that is published to continuously.
-        let expects =
-            may_come && self.awaiting_live_since.get_or_insert_with(Instant::now).elapsed() < LIVE_DELIVERY_WINDOW;
-        if expects {
+        let must_wait = may_arrive_live
+            && self.awaiting_live_since.get_or_insert_with(Instant::now).elapsed() < LIVE_DELIVERY_WINDOW;
+        if must_wait {
             self.retry_delay = RETRY_DELAY;
         }
-        expects
+        must_wait
     }
 
     fn has_stalled(&self) -> bool {

@@ -105,21 +105,29 @@ impl PeerFlush {
     pub(super) fn prepare(&self, filter: &str) -> Option<u64> {
         let Unconfirmed { wills, stalls, .. } = &*self.unconfirmed.lock();
         let is_confirmed = wills.is_empty() && stalls.is_empty();
-        (!is_confirmed && !filter.starts_with('$') && self.peers.links.is_some()).then(|| self.rounds.latest())
+        if is_confirmed || filter.starts_with('$') || self.peers.links.is_none() {
+            return None;
+        }
+
+        Some(self.rounds.latest())
     }
 
+    /// Waits until the unconfirmed messages are committed, or the flush times out. Concurrent callers share one flush,
+    /// which must have started after the round `outdated`.
     pub(super) async fn wait(&self, outdated: u64) {
         let Some(links) = self.peers.links.as_deref() else { return };
         let request = async {
-            let flushed = self.unconfirmed.lock().clone();
-            let limit = if flushed.is_overdue { PEER_REQUEST_TIMEOUT } else { FLUSH_TIMEOUT };
-            let is_overdue = timeout(limit, self.flush(links, &flushed)).await.is_err();
+            let snapshot = self.unconfirmed.lock().clone();
+            let limit = if snapshot.is_overdue { PEER_REQUEST_TIMEOUT } else { FLUSH_TIMEOUT };
+            let is_overdue = timeout(limit, self.flush(links, &snapshot)).await.is_err();
             let mut unconfirmed = self.unconfirmed.lock();
             unconfirmed.is_overdue = is_overdue;
+
+            // Entries that have changed during the flush stay unconfirmed.
             if !is_overdue {
-                unconfirmed.wills.retain(|partition, last| flushed.wills.get(partition) != Some(last));
-                unconfirmed.stalls.retain(|node, count| flushed.stalls.get(node) != Some(count));
-            } else if !flushed.is_overdue {
+                unconfirmed.wills.retain(|partition, last| snapshot.wills.get(partition) != Some(last));
+                unconfirmed.stalls.retain(|node, count| snapshot.stalls.get(node) != Some(count));
+            } else if !snapshot.is_overdue {
                 tracing::warn!("recent retained messages are still not committed; new subscriptions may miss them");
             }
         };
@@ -128,8 +136,10 @@ impl PeerFlush {
 
     /// Each partition's leader must confirm its wills. The other replicas must reply or be fenced, because a previous
     /// leader may still be committing some. This node's own queues need no flush: a read waits for them.
-    async fn flush(&self, links: &dyn SessionLinks, Unconfirmed { wills, stalls, .. }: &Unconfirmed) {
-        let replicas = |wills: &Positions| Vec::from_iter(wills.keys().flat_map(|one| self.store.replicas_of(*one)));
+    async fn flush(&self, links: &dyn SessionLinks, unconfirmed: &Unconfirmed) {
+        let Unconfirmed { wills, stalls, .. } = unconfirmed;
+        let replicas =
+            |wills: &Positions| Vec::from_iter(wills.keys().flat_map(|partition| self.store.replicas_of(*partition)));
         let mut nodes: BTreeSet<NodeId> = replicas(wills).into_iter().chain(stalls.keys().copied()).collect();
         let mut wills = wills.clone();
         loop {
@@ -137,10 +147,14 @@ impl PeerFlush {
             let live = Vec::from_iter(links.live_peers().into_iter().filter(|node| nodes.contains(node)));
             let calls = Vec::from_iter(live.iter().map(|node| call_peer(links, *node, &request, PEER_REQUEST_TIMEOUT)));
             let replies = join_all(calls).await;
+
+            // The next attempt goes to the nodes that did not confirm, and to the replicas of the remaining wills.
             nodes.clear();
             for (node, reply) in live.into_iter().zip(replies) {
                 match reply {
-                    PeerCallResult::Replied(PeerReply::RetainedFlushed(led)) => wills.retain(|p, _| !led.contains(p)),
+                    PeerCallResult::Replied(PeerReply::RetainedFlushed(led)) => {
+                        wills.retain(|partition, _| !led.contains(partition))
+                    }
                     PeerCallResult::Refused => {}
                     PeerCallResult::Replied(_) | PeerCallResult::NoReply => nodes.extend([node]),
                 }

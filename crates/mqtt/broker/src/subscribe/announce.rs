@@ -59,23 +59,29 @@ impl SubscribeHandler {
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         requests: &[SubscribeRequest],
-        answers: Vec<SubscribeResult>,
+        results: Vec<SubscribeResult>,
         written: Option<RoutePropagation>,
     ) -> SubscribeProgress {
-        if !answers.iter().any(|answer| matches!(answer, SubscribeResult::Granted { .. })) {
-            return SubscribeProgress::Now(answers);
+        let is_granted = |result: &SubscribeResult| matches!(result, SubscribeResult::Granted { .. });
+        if !results.iter().any(is_granted) {
+            return SubscribeProgress::Now(results);
         }
-        let granted =
-            requests.iter().zip(&answers).filter(|(_, answer)| matches!(answer, SubscribeResult::Granted { .. }));
-        let granted = granted.map(|(request, _)| request.subscription.filter.as_str());
+
+        // A route spreads from this node, from the session's inbox group (`written`), or from both.
+        let granted = requests
+            .iter()
+            .zip(&results)
+            .filter(|(_, result)| is_granted(result))
+            .map(|(request, _)| request.subscription.filter.as_str());
         let announced = self.subscriptions.announce_filters(&connection.session, granted);
-        let Some(known) = both(written, announced) else { return SubscribeProgress::Now(answers) };
+        let Some(propagated) = both(written, announced) else { return SubscribeProgress::Now(results) };
+
         let (this, connection) = (self.clone(), connection.clone());
         let filters: Vec<String> = requests.iter().map(|request| request.subscription.filter.clone()).collect();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
-            match this.inboxes.limit_change(known).await {
-                Ok(true) => answers,
-                Ok(false) | Err(_) => this.roll_back(&connection, &filters, answers),
+            match this.inboxes.limit_change(propagated).await {
+                Ok(true) => results,
+                Ok(false) | Err(_) => this.roll_back(&connection, &filters, results),
             }
         })))
     }
@@ -86,11 +92,12 @@ impl SubscribeHandler {
         &self,
         connection: &Connection,
         filters: &[String],
-        answers: Vec<SubscribeResult>,
+        results: Vec<SubscribeResult>,
     ) -> Vec<SubscribeResult> {
         tracing::warn!("refused a SUBSCRIBE because it could not be announced to every node");
         tracing::debug!(client_id = %connection.client_id, "refused this client's SUBSCRIBE");
-        let taken_back = |(filter, answer): (&String, SubscribeResult)| match answer {
+
+        let revoke = |(filter, result): (&String, SubscribeResult)| match result {
             SubscribeResult::Granted { is_new, .. } => {
                 if is_new {
                     self.sessions.unsubscribe(connection, filter, &[]);
@@ -99,9 +106,9 @@ impl SubscribeHandler {
             }
             refused => refused,
         };
-        let answers = filters.iter().zip(answers).map(taken_back).collect();
+        let results = filters.iter().zip(results).map(revoke).collect();
         self.limits.update_subscription_gauge();
-        answers
+        results
     }
 }
 

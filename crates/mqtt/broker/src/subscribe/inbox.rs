@@ -28,10 +28,13 @@ impl SubscribeHandler {
         connection: &Connection,
         requests: &[SubscribeRequest],
     ) -> Option<BoxFuture<'static, bool>> {
-        let (session, link) = (&connection.session, connection.session.inbox.as_ref()?);
+        let session = &connection.session;
+        let link = session.inbox.as_ref()?;
         if link.has_changed_subscriptions.load(Ordering::SeqCst) {
             return None;
         }
+
+        // Every request must be identical to a subscription of the session.
         let (mut repeated, mut copied_filters) = (Vec::new(), Vec::new());
         for request in requests {
             let subscription = &request.subscription;
@@ -46,16 +49,19 @@ impl SubscribeHandler {
         if repeated.is_empty() {
             return None;
         }
+
         session.pause_reading();
-        let filters = requests.iter().map(|one| one.subscription.filter.as_str());
+        let filters = requests.iter().map(|request| request.subscription.filter.as_str());
         let announced = OptionFuture::from(self.subscriptions.announce_filters(session, filters));
         let (this, session) = (self.clone(), session.clone());
+
         let check = async move {
             let Some(link) = session.inbox.as_deref() else { return false };
-            // The routes come first, so that a message that is retained after the reads arrives as a live one.
+            // Confirm the routes before the store is read. A message that is retained after the read then arrives live.
             if !this.inboxes.confirm_subscribed(link, repeated).await || announced.await == Some(false) {
                 return false;
             }
+
             for filter in copied_filters {
                 if this.retained.may_match(&filter).await {
                     return false;
@@ -63,6 +69,7 @@ impl SubscribeHandler {
             }
             true
         };
+
         Some(Box::pin(async move { timeout(REPEAT_CHECK_TIMEOUT, check).await.unwrap_or(false) }))
     }
 
@@ -75,17 +82,19 @@ impl SubscribeHandler {
     ) -> Option<BoxFuture<'static, bool>> {
         let link = connection.session.inbox.as_ref()?;
         let is_change = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
-            refusal.is_none()
-                && subscription.condition.is_some()
-                && self
-                    .subscriptions
-                    .condition_of(&connection.session, &subscription.filter)
-                    .is_some_and(|old| replaces_condition(subscription, &old.text))
+            if refusal.is_some() || subscription.condition.is_none() {
+                return false;
+            }
+            let current = self.subscriptions.condition_of(&connection.session, &subscription.filter);
+            current.is_some_and(|current| replaces_condition(subscription, &current.text))
         };
+
         if !requests.iter().any(is_change) {
             return None;
         }
-        // The previous change has not reached every node if its SUBSCRIBE failed or its connection closed.
+
+        // The previous change has not reached every node if its SUBSCRIBE failed or its connection closed. An empty
+        // write waits until all nodes know the group's current routes.
         let routes_known = self.inboxes.subscribe(link, Vec::new());
         let (this, group) = (self.clone(), link.group.id);
         Some(Box::pin(async move {
@@ -100,7 +109,7 @@ impl SubscribeHandler {
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         requests: &[SubscribeRequest],
-        answers: &[SubscribeResult],
+        results: &[SubscribeResult],
         paths: PathChange,
         is_repeat: bool,
     ) -> Option<RoutePropagation> {
@@ -109,22 +118,28 @@ impl SubscribeHandler {
         // An operator or a policy may have changed the subscriptions during the check.
         let has_changed = changes_path
             || link.has_changed_subscriptions.load(Ordering::SeqCst)
-            || answers.iter().any(|answer| matches!(answer, SubscribeResult::Granted { is_new: true, .. }));
+            || results.iter().any(|result| matches!(result, SubscribeResult::Granted { is_new: true, .. }));
         if is_repeat && !has_changed {
             return None;
         }
+
         let mut granted = Vec::new();
-        for (request, answer) in requests.iter().zip(answers) {
-            let SubscribeResult::Granted { .. } = answer else { continue };
-            let (subscription, copies) = (&request.subscription, copies_retained(request, answer));
-            if copies {
+        for (request, result) in requests.iter().zip(results) {
+            let SubscribeResult::Granted { .. } = result else { continue };
+            let subscription = &request.subscription;
+
+            // The inbox stores how far the retained messages are copied, so that the next connection can continue.
+            let mut retained_offset = None;
+            if copies_retained(request, result) {
                 link.begin_retained_copy(&subscription.filter);
+                retained_offset = Some(RetainedOffset::default());
             }
-            granted.push(Subscription::new(subscription, copies.then(RetainedOffset::default)));
+            granted.push(Subscription::new(subscription, retained_offset));
         }
         if granted.is_empty() {
             return None;
         }
+
         connection.session.pause_reading();
         if changes_path {
             return Some(self.subscribe_with_path_change(connection.clone(), granted, paths));
@@ -133,6 +148,7 @@ impl SubscribeHandler {
     }
 }
 
+/// Returns true if the subscription's retained messages go through the inbox.
 fn copies_retained(request: &SubscribeRequest, result: &SubscribeResult) -> bool {
     request.subscription.qos > QoS::AtMostOnce
         && request.retain_handling.sends_retained(&request.subscription.filter, result)

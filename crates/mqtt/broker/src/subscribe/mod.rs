@@ -1,5 +1,12 @@
-//! Handles SUBSCRIBE and UNSUBSCRIBE: authorizes each filter, stores it, announces it to the other nodes and returns
-//! the results. The subscription table is in `subscriptions/mod.rs`.
+//! Handles SUBSCRIBE and UNSUBSCRIBE. A SUBSCRIBE takes these steps:
+//!
+//! 1. Charge the rate limit, and apply the login's rules that rewrite filters.
+//! 2. Wait for what must precede the subscriptions, such as old wills and messages in flight. Usually nothing does.
+//! 3. Authorize each filter, and add it to the subscription table (`subscriptions/mod.rs`).
+//! 4. Write the subscriptions of a persistent session to its inbox (`inbox.rs`).
+//! 5. Return the results once every other node knows the new routes (`announce.rs`).
+//!
+//! The retained messages follow the SUBACK (`retained/delivery.rs`).
 
 pub(crate) mod announce;
 pub(crate) mod ended_shares;
@@ -146,33 +153,29 @@ impl SubscribeHandler {
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         subscription_id: Option<NonZeroU32>,
-        user: &[(String, String)],
+        user_properties: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
     ) -> SubscribeProgress {
         if !self.charge_subscribe() {
-            self.limits.record_demand(CapacityLimit::Subscriptions, filters.len());
-            if let Some((first, _)) = filters.first() {
-                self.record_failure(connection, &first.filter, "rate_exceeded", "too many subscribes per second");
-            }
-            let refuse =
-                |(_, refused): &(_, Option<_>)| SubscribeResult::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded));
-            return SubscribeProgress::Now(filters.iter().map(refuse).collect());
+            return SubscribeProgress::Now(self.reject_over_rate(connection, filters));
         }
+
         let Some(modifiers) = Modifiers::of(&connection.account, &connection.client_id, connection.source) else {
-            return self.subscribe_admitted(
-                connection,
-                user,
-                SubscribeRequest::from_packet(subscription_id, user, filters),
-            );
+            let requests = SubscribeRequest::from_packet(subscription_id, user_properties, filters);
+            return self.subscribe_admitted(connection, user_properties, requests);
         };
-        let (mut rewritten, mut counts) = (Vec::new(), Vec::new());
+
+        // A modifier may replace one filter with several. The SUBACK still needs one result for each original filter.
+        let mut rewritten = Vec::new();
+        let mut counts = Vec::new();
         for (requested, refused) in filters {
             let replacements = modifiers.rewrite_subscription(requested);
             counts.push(replacements.len());
-            rewritten.extend(replacements.into_iter().map(|one| (one, *refused)));
+            rewritten.extend(replacements.into_iter().map(|replacement| (replacement, *refused)));
         }
-        let requests = SubscribeRequest::from_packet(subscription_id, user, &rewritten);
-        match self.subscribe_admitted(connection, user, requests) {
+
+        let requests = SubscribeRequest::from_packet(subscription_id, user_properties, &rewritten);
+        match self.subscribe_admitted(connection, user_properties, requests) {
             SubscribeProgress::Now(results) => SubscribeProgress::Now(merge_results(results, &counts)),
             SubscribeProgress::Later(results) => {
                 SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
@@ -182,61 +185,101 @@ impl SubscribeHandler {
         }
     }
 
+    /// Rejects every filter of a SUBSCRIBE that exceeds the rate limit. One that was already refused keeps its code.
+    fn reject_over_rate(
+        &self,
+        connection: &Connection,
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> Vec<SubscribeResult> {
+        self.limits.record_demand(CapacityLimit::Subscriptions, filters.len());
+        if let Some((first, _)) = filters.first() {
+            self.record_failure(connection, &first.filter, "rate_exceeded", "too many subscribes per second");
+        }
+
+        filters
+            .iter()
+            .map(|(_, refused)| SubscribeResult::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded)))
+            .collect()
+    }
+
     /// Charges one SUBSCRIBE to the rate limit. Returns false if the limit is exceeded.
     pub(crate) fn charge_subscribe(&self) -> bool {
         self.admission.admit(RateLimitedPacket::Subscribes).is_ok()
     }
 
-    /// Like [`Self::subscribe`], without charging the rate limit.
+    /// Like [`Self::subscribe`], from step 2 on.
     pub(super) fn subscribe_admitted(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
-        user: &[(String, String)],
+        user_properties: &[(String, String)],
         mut requests: Vec<SubscribeRequest>,
     ) -> SubscribeProgress {
         self.limits.record_demand(CapacityLimit::Subscriptions, requests.len());
         for request in &mut requests {
-            request.refusal =
-                request.refusal.or_else(|| self.check_condition(request.subscription.condition.as_ref()?));
+            if request.refusal.is_none()
+                && let Some(condition) = &request.subscription.condition
+            {
+                request.refusal = self.check_condition(condition);
+            }
         }
-        let joined = self.shares_to_join(connection, &requests);
-        let changes = requests.iter().map(|one| (one.subscription.filter.as_str(), Some(&one.subscription)));
+
+        // A shared subscription may have ended earlier. Its leftovers are removed before a new member joins.
+        let joined_shares = self.shares_to_join(connection, &requests);
+
+        // Replacing a condition, or switching between the inbox and direct delivery, affects messages in flight.
+        let changes =
+            requests.iter().map(|request| (request.subscription.filter.as_str(), Some(&request.subscription)));
         let path_change = self.prepare_path_change(&connection.session, changes);
-        let steps: Vec<_> =
-            self.prepare_condition_change(connection, &requests).into_iter().chain(path_change).collect();
-        let inbox = connection.session.inbox.as_ref().map(|link| link.group.id);
-        let accepted = requests.iter().filter(|one| one.refusal.is_none()).map(|one| &one.subscription);
-        let is_allowed = |one: &Subscription| self.refusal_code(connection, one).is_none();
-        let mut routes = self.new_routes.begin(&connection.client_id, inbox, accepted, is_allowed);
-        // The client must get its own earlier message from the store, with the retain flag.
-        let published = self.unrouted.pending(Some(&connection.client_id));
-        let must_wait = published.is_some() || routes.as_ref().is_some_and(PendingRoutes::must_catch_up);
+        let condition_change = self.prepare_condition_change(connection, &requests);
+        let flushes: Vec<_> = condition_change.into_iter().chain(path_change).collect();
+
+        // A new route must not receive a will that its client has already replaced with a newer message.
+        let inbox_group = connection.session.inbox.as_ref().map(|link| link.group.id);
+        let candidates =
+            requests.iter().filter(|request| request.refusal.is_none()).map(|request| &request.subscription);
+        let is_allowed = |subscription: &Subscription| self.refusal_code(connection, subscription).is_none();
+        let mut routes = self.new_routes.begin(&connection.client_id, inbox_group, candidates, is_allowed);
+
+        // If the client's own earlier message is not routed yet, it would arrive live. The client must get it from the
+        // store, with the retain flag.
+        let own_messages = self.unrouted.pending(Some(&connection.client_id));
+        let must_wait = own_messages.is_some() || routes.as_ref().is_some_and(PendingRoutes::must_catch_up);
+
+        // A resumed session that only repeats its subscriptions may need no commit.
         let repeat_check = self.prepare_repeat_check(connection, &requests);
-        if joined.is_empty() && steps.is_empty() && !must_wait && repeat_check.is_none() {
-            return self.add_subscriptions(connection, user, &requests, false).holding(routes);
+
+        if joined_shares.is_empty() && flushes.is_empty() && !must_wait && repeat_check.is_none() {
+            return self.add_subscriptions(connection, user_properties, &requests, false).holding(routes);
         }
-        let (this, connection, user) = (self.clone(), connection.clone(), user.to_vec());
+
+        let this = self.clone();
+        let connection = connection.clone();
+        let user_properties = user_properties.to_vec();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
-            if !joined.is_empty() {
-                this.share_cleanup.wait_until_done(&connection, &joined).await;
+            if !joined_shares.is_empty() {
+                this.share_cleanup.wait_until_done(&connection, &joined_shares).await;
             }
-            if let Some(published) = published {
-                let _ = this.inboxes.limit_change(published).await;
+
+            if let Some(routed) = own_messages {
+                let _ = this.inboxes.limit_change(routed).await;
             }
+
             if let Some(routes) = &mut routes
                 && let Err(cause) = routes.catch_up().await
             {
                 tracing::warn!("refused a SUBSCRIBE because {cause}");
                 return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
             }
-            for step in steps {
-                if !step.await {
+
+            for flushed in flushes {
+                if !flushed.await {
                     tracing::warn!("refused a SUBSCRIBE because not every node confirmed its messages in flight");
                     return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
                 }
             }
+
             let is_repeat = OptionFuture::from(repeat_check).await == Some(true);
-            this.add_subscriptions(&connection, &user, &requests, is_repeat).holding(routes).results().await
+            this.add_subscriptions(&connection, &user_properties, &requests, is_repeat).holding(routes).results().await
         })))
     }
 
@@ -248,21 +291,25 @@ impl SubscribeHandler {
 
     /// Returns the shared subscriptions that the session is about to join.
     fn shares_to_join(&self, connection: &Connection, requests: &[SubscribeRequest]) -> Vec<Arc<str>> {
-        let joined = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
-            share_key_of(subscription).filter(|key| {
-                refusal.is_none()
-                    && self.inboxes.log().is_some()
-                    && !self.subscriptions.is_member(&connection.session, key)
-                    && self.refusal_code(connection, subscription).is_none()
-            })
-        };
-        requests.iter().filter_map(joined).collect()
+        let mut keys = Vec::new();
+        for SubscribeRequest { subscription, refusal, .. } in requests {
+            if let Some(key) = share_key_of(subscription)
+                && refusal.is_none()
+                && self.inboxes.log().is_some()
+                && !self.subscriptions.is_member(&connection.session, &key)
+                && self.refusal_code(connection, subscription).is_none()
+            {
+                keys.push(key);
+            }
+        }
+        keys
     }
 
+    /// Runs steps 3 to 5. `is_repeat` is the result of [`Self::prepare_repeat_check`].
     fn add_subscriptions(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
-        user: &[(String, String)],
+        user_properties: &[(String, String)],
         requests: &[SubscribeRequest],
         is_repeat: bool,
     ) -> SubscribeProgress {
@@ -270,57 +317,78 @@ impl SubscribeHandler {
         let max =
             SubscriptionLimits { per_client: self.config.client_filters, total: self.limits.local_subscriptions_max() };
         let mut paths = PathChange::default();
-        let answer = |SubscribeRequest { subscription, refusal, may_suspend, .. }: &SubscribeRequest| {
-            let forbidden = || self.refusal_code(connection, subscription).map(SubscribeResult::Refused);
-            if let Some(refusal) = refusal.or_else(forbidden) {
-                if *may_suspend
-                    && refusal == SubscribeResult::Refused(ReasonCode::NotAuthorized)
-                    && self.subscriptions.add_suspended(connection, subscription, max)
-                {
-                    return SubscribeResult::Granted { qos: subscription.qos, is_new: true };
-                }
-                self.record_refusal(connection, subscription, refusal);
-                return refusal;
-            }
-            match self.subscriptions.add(connection, subscription, max) {
-                Ok(AddedSubscription { is_new, path }) => {
-                    paths.into_inbox |= path.into_inbox;
-                    paths.out_of_inbox |= path.out_of_inbox;
-                    let Subscription { ref filter, qos, subscription_id, .. } = *subscription;
-                    self.filter_warnings.check(filter);
-                    self.session_events.report_subscription_change(
-                        connection,
-                        SubscriptionChange::Subscribed,
-                        filter,
-                        GrantedSubscription { qos, subscription_id },
-                        user,
-                    );
-                    SubscribeResult::Granted { qos, is_new }
-                }
-                Err(AddSubscriptionError::NotAttached) => SubscribeResult::Refused(ReasonCode::UnspecifiedError),
-                Err(AddSubscriptionError::LimitReached(limit)) => {
-                    self.metrics.record_limit_hit(limit);
-                    let why = format!("limits.{limit} is reached");
-                    self.record_failure(connection, &subscription.filter, "subscription_limit", &why);
-                    SubscribeResult::Refused(ReasonCode::QuotaExceeded)
-                }
-            }
-        };
-        let answers: Vec<_> = requests.iter().map(answer).collect();
-        let written = self.write_subscriptions(connection, requests, &answers, paths, is_repeat);
+        let results: Vec<_> = requests
+            .iter()
+            .map(|request| self.add_subscription(connection, user_properties, request, max, &mut paths))
+            .collect();
+
+        let written = self.write_subscriptions(connection, requests, &results, paths, is_repeat);
+
         // If users or policies changed during this SUBSCRIBE, the resulting permission check may have missed the new
         // subscriptions, so check again.
         if connection.access_version(&*self.admission) != access_version {
             self.access.recheck(connection);
-            // The inbox write above may have overwritten a removal.
+
+            // That check may have removed a subscription that the write above has put back into the inbox.
             for SubscribeRequest { subscription, .. } in requests {
                 if written.is_some() && !self.subscriptions.contains(&connection.session, &subscription.filter) {
                     self.sessions.unsubscribe(connection, &subscription.filter, &[]);
                 }
             }
         }
+
         self.limits.update_subscription_gauge();
-        self.respond_after_announcement(connection, requests, answers, written)
+        self.respond_after_announcement(connection, requests, results, written)
+    }
+
+    /// Authorizes one filter and adds it to the table. Records in `paths` if that switches a delivery path.
+    fn add_subscription(
+        &self,
+        connection: &Arc<Connection>,
+        user_properties: &[(String, String)],
+        request: &SubscribeRequest,
+        max: SubscriptionLimits,
+        paths: &mut PathChange,
+    ) -> SubscribeResult {
+        let subscription = &request.subscription;
+        let refusal =
+            request.refusal.or_else(|| self.refusal_code(connection, subscription).map(SubscribeResult::Refused));
+        if let Some(refusal) = refusal {
+            // The broker may keep a denied subscription of its own as suspended, until a policy allows it.
+            if request.may_suspend
+                && refusal == SubscribeResult::Refused(ReasonCode::NotAuthorized)
+                && self.subscriptions.add_suspended(connection, subscription, max)
+            {
+                return SubscribeResult::Granted { qos: subscription.qos, is_new: true };
+            }
+
+            self.record_refusal(connection, subscription, refusal);
+            return refusal;
+        }
+
+        match self.subscriptions.add(connection, subscription, max) {
+            Ok(AddedSubscription { is_new, path }) => {
+                paths.into_inbox |= path.into_inbox;
+                paths.out_of_inbox |= path.out_of_inbox;
+                let Subscription { ref filter, qos, subscription_id, .. } = *subscription;
+                self.filter_warnings.check(filter);
+                self.session_events.report_subscription_change(
+                    connection,
+                    SubscriptionChange::Subscribed,
+                    filter,
+                    GrantedSubscription { qos, subscription_id },
+                    user_properties,
+                );
+                SubscribeResult::Granted { qos, is_new }
+            }
+            Err(AddSubscriptionError::NotAttached) => SubscribeResult::Refused(ReasonCode::UnspecifiedError),
+            Err(AddSubscriptionError::LimitReached(limit)) => {
+                self.metrics.record_limit_hit(limit);
+                let why = format!("limits.{limit} is reached");
+                self.record_failure(connection, &subscription.filter, "subscription_limit", &why);
+                SubscribeResult::Refused(ReasonCode::QuotaExceeded)
+            }
+        }
     }
 
     /// Removes the subscriptions and returns one result per filter. Fails without changing anything if the UNSUBSCRIBE
@@ -329,11 +397,11 @@ impl SubscribeHandler {
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         filters: &[String],
-        user: &[(String, String)],
+        user_properties: &[(String, String)],
     ) -> Result<Vec<UnsubscribeResult>, UnsubscribeRateLimited> {
-        let over = |refusal| UnsubscribeRateLimited { retry_after_ms: retry_delay_ms(refusal) };
-        self.admission.admit(RateLimitedPacket::Unsubscribes).map_err(over)?;
-        Ok(self.unsubscribe_admitted(connection, filters, user))
+        let rate_limited = |refusal| UnsubscribeRateLimited { retry_after_ms: retry_delay_ms(refusal) };
+        self.admission.admit(RateLimitedPacket::Unsubscribes).map_err(rate_limited)?;
+        Ok(self.unsubscribe_admitted(connection, filters, user_properties))
     }
 
     /// Removes the subscriptions without charging the rate limit. Call it after
@@ -342,10 +410,10 @@ impl SubscribeHandler {
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         filters: &[String],
-        user: &[(String, String)],
+        user_properties: &[(String, String)],
     ) -> Vec<UnsubscribeResult> {
         let mut out_of_inbox = false;
-        let remove = |filter: &String| match self.sessions.remove_from_table(connection, filter, user) {
+        let remove = |filter: &String| match self.sessions.remove_from_table(connection, filter, user_properties) {
             Some(GrantedSubscription { qos, .. }) => {
                 out_of_inbox |=
                     connection.session.reads_from_inbox(qos) && connection.session.may_overlap_qos_0(filter);
@@ -353,10 +421,11 @@ impl SubscribeHandler {
             }
             None => UnsubscribeResult::NotSubscribed,
         };
-        let answers = filters.iter().map(remove).collect();
+
+        let results = filters.iter().map(remove).collect();
         self.write_unsubscribe(connection, filters.to_vec(), out_of_inbox);
         self.limits.update_subscription_gauge();
-        answers
+        results
     }
 
     fn record_refusal(&self, connection: &Connection, subscription: &Subscription, refusal: SubscribeResult) {
@@ -382,11 +451,12 @@ impl SubscribeHandler {
         self.refusals.record_for(connection, Denial::new(RefusedAction::Subscribe, code, Some(filter), why));
     }
 
+    /// Returns the reason code if the client may not make this subscription.
     fn refusal_code(&self, connection: &Connection, requested: &Subscription) -> Option<ReasonCode> {
         if self.config.refused_filter == Some(requested.filter.as_str()) {
             return Some(ReasonCode::UnspecifiedError);
         }
         let allowed = connection.may_subscribe(&self.admission, &requested.filter, requested.qos);
-        (!allowed).then_some(ReasonCode::NotAuthorized)
+        if allowed { None } else { Some(ReasonCode::NotAuthorized) }
     }
 }

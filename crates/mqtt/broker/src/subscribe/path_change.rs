@@ -52,20 +52,25 @@ impl SubscribeHandler {
         changes: impl Iterator<Item = Change<'a>>,
     ) -> Option<BoxFuture<'static, bool>> {
         let link = session.inbox.as_deref()?;
+
+        // Copying all subscriptions is expensive, so first rule out the changes that cannot switch a path.
         let is_candidate = |(filter, new): &Change<'_>| match new.map(|new| new.qos) {
             Some(QoS::AtMostOnce) => split_shared(filter).is_none() && self.subscriptions.contains(session, filter),
             _ => session.may_overlap_qos_0(filter),
         };
         let mut changes: Vec<_> = changes.filter(is_candidate).collect();
-        let present = if changes.is_empty() { Vec::new() } else { self.subscriptions.export(session) };
-        let paths = CurrentPaths::new(&present, changes.len());
+        let current = if changes.is_empty() { Vec::new() } else { self.subscriptions.export(session) };
+        let paths = CurrentPaths::new(&current, changes.len());
         changes.retain(|change| paths.is_changed_by(*change));
         if changes.is_empty() {
             return None;
         }
+
         let filters: Vec<String> = changes.into_iter().map(|(filter, _)| filter.to_owned()).collect();
         let (this, session, group) = (self.clone(), session.clone(), link.group.id);
         Some(Box::pin(async move {
+            // During the change a message may arrive on both paths. Every node tags the matching messages with an id, and
+            // the session drops the second copy.
             let period = this.inboxes.tagging_period();
             if let Some(link) = &session.inbox {
                 let latest_end = this.lease.now().plus_ms(u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
@@ -94,17 +99,24 @@ impl SubscribeHandler {
             if paths.out_of_inbox {
                 this.flusher().flush_inbox(link.group.id).await;
             }
+
             // A policy change or an operator may have removed a subscription in the meantime.
-            subscriptions.retain(|one| this.subscriptions.contains(&session, split_condition(&one.filter).0));
-            let filters: Vec<String> = subscriptions.iter().map(|one| split_condition(&one.filter).0.into()).collect();
+            subscriptions
+                .retain(|subscription| this.subscriptions.contains(&session, split_condition(&subscription.filter).0));
+            let filters: Vec<String> =
+                subscriptions.iter().map(|subscription| split_condition(&subscription.filter).0.into()).collect();
             let written =
                 this.subscriptions.with_suspensions(&session, subscriptions, |all| this.inboxes.subscribe(link, all));
+
+            // One that was removed just now may have been written all the same, so remove it from the inbox again.
             let removed: Vec<String> =
                 filters.iter().filter(|filter| !this.subscriptions.contains(&session, filter)).cloned().collect();
             if !removed.is_empty() {
                 drop(link.propose(Operation::Unsubscribe(link.attachment, removed)));
             }
             let is_known = written.await;
+
+            // The direct path closes only after the messages that are already on it have arrived.
             if paths.into_inbox {
                 this.flusher().flush_peers(|to| PeerRequest::Flush { to }).await;
                 this.inboxes.routing.wait().await;
@@ -112,9 +124,16 @@ impl SubscribeHandler {
             }
             Some(is_known)
         };
+
         let inboxes = self.inboxes.clone();
         let task = self.session_tasks.spawn(async move {
-            inboxes.limit_change(switch).await.inspect_err(|_| close_after_timeout(&connection)).ok().flatten()
+            match inboxes.limit_change(switch).await {
+                Ok(is_known) => is_known,
+                Err(_) => {
+                    close_after_timeout(&connection);
+                    None
+                }
+            }
         });
         Box::pin(async move { matches!(task.await, Ok(Some(true))) })
     }
@@ -129,11 +148,14 @@ impl SubscribeHandler {
     ) {
         let Some(link) = &connection.session.inbox else { return };
         // The flush needs a quorum in every inbox group, so it runs only if the filters really overlap.
-        let present = if out_of_inbox { self.subscriptions.export(&connection.session) } else { Vec::new() };
-        let paths = CurrentPaths::new(&present, filters.len());
+        let current = if out_of_inbox { self.subscriptions.export(&connection.session) } else { Vec::new() };
+        let paths = CurrentPaths::new(&current, filters.len());
         if !filters.iter().any(|filter| paths.overlaps_direct(filter)) {
             return drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
         }
+
+        // Messages in flight to the inbox must arrive before the subscription is removed there. The guard signals
+        // when the removal is proposed.
         let proposed = link.unsubscribe_proposed.lock().insert(CancellationToken::new()).clone().drop_guard();
         let (this, session, connection) = (self.clone(), connection.session.clone(), connection.clone());
         self.session_tasks.spawn(async move {
@@ -163,10 +185,16 @@ struct CurrentPaths<'a> {
 }
 
 impl<'a> CurrentPaths<'a> {
-    fn new(present: &'a [rollcall_types::Subscription], change_count: usize) -> Self {
-        let in_inbox = present.iter().filter(|one| one.qos > QoS::AtMostOnce).map(|one| (one.filter.as_str(), one));
-        let direct: Vec<_> =
-            present.iter().filter(|one| one.qos == QoS::AtMostOnce).map(|one| one.filter.as_str()).collect();
+    fn new(current: &'a [rollcall_types::Subscription], change_count: usize) -> Self {
+        let in_inbox = current
+            .iter()
+            .filter(|subscription| subscription.qos > QoS::AtMostOnce)
+            .map(|subscription| (subscription.filter.as_str(), subscription));
+        let direct: Vec<_> = current
+            .iter()
+            .filter(|subscription| subscription.qos == QoS::AtMostOnce)
+            .map(|subscription| subscription.filter.as_str())
+            .collect();
         let assumes_overlap = change_count * direct.len() > COMPARISONS_MAX;
         CurrentPaths { in_inbox: in_inbox.collect(), direct, assumes_overlap }
     }
@@ -175,15 +203,24 @@ impl<'a> CurrentPaths<'a> {
         self.assumes_overlap || self.direct.iter().any(|direct| may_overlap(direct, filter))
     }
 
-    fn is_changed_by(&self, (filter, new): Change<'_>) -> bool {
-        let in_inbox = self.in_inbox.get(filter);
+    /// Returns true if the change may move a topic from one delivery path to the other.
+    fn is_changed_by(&self, change: Change<'_>) -> bool {
+        let (filter, new) = change;
+        let current = self.in_inbox.get(filter);
+
         match new {
-            Some(new) if new.qos == QoS::AtMostOnce => in_inbox.is_some(),
+            // A downgrade to QoS 0 takes the filter's messages out of the inbox.
+            Some(new) if new.qos == QoS::AtMostOnce => current.is_some(),
+            // The inbox may take over messages from a QoS 0 subscription, if the filter is new or its condition changes.
             Some(new) => {
-                in_inbox.is_none_or(|one| one.condition.is_some() && one.condition != new.condition)
-                    && self.overlaps_direct(filter)
+                let may_match_more = match current {
+                    Some(current) => current.condition.is_some() && current.condition != new.condition,
+                    None => true,
+                };
+                may_match_more && self.overlaps_direct(filter)
             }
-            None => in_inbox.is_some() && self.overlaps_direct(filter),
+            // After an unsubscribe, a QoS 0 subscription may take over the filter's messages.
+            None => current.is_some() && self.overlaps_direct(filter),
         }
     }
 }

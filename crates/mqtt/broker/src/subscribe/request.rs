@@ -21,10 +21,10 @@ impl SubscribeRequest {
     /// Converts the filters of a SUBSCRIBE. Its first `$where` property applies to all of them.
     pub(super) fn from_packet(
         subscription_id: Option<NonZeroU32>,
-        user: &[(String, String)],
+        user_properties: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
     ) -> Vec<Self> {
-        let condition: Option<Arc<str>> = user
+        let condition: Option<Arc<str>> = user_properties
             .iter()
             .find(|(name, _)| name.trim().eq_ignore_ascii_case(WHERE_PROPERTY))
             .map(|(_, text)| text.as_str().into());
@@ -55,8 +55,11 @@ impl From<Subscription> for SubscribeRequest {
 }
 
 /// Returns the key of a shared subscription, or `None` for a non-shared one.
-pub(super) fn share_key_of(Subscription { filter, condition, .. }: &Subscription) -> Option<Arc<str>> {
-    split_shared(filter).map(|_| share_key(filter, condition.as_deref().map(ConditionId::of)).into())
+pub(super) fn share_key_of(subscription: &Subscription) -> Option<Arc<str>> {
+    split_shared(&subscription.filter)?;
+
+    let condition = subscription.condition.as_deref().map(ConditionId::of);
+    Some(share_key(&subscription.filter, condition).into())
 }
 
 /// Returns one result for each filter of a SUBSCRIBE, given how many subscriptions replaced each. The best result

@@ -81,6 +81,7 @@ impl<T: Transport> Engine<T> {
         }
     }
 
+    /// Passes a PUBLISH to the broker, unless it must first wait for the will of the client's previous connection.
     pub(crate) fn publish(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
         if let Some(published) = self.claim.as_ref()?.will_wait(&message.topic) {
             self.pending_step =
@@ -99,24 +100,27 @@ impl<T: Transport> Engine<T> {
         &mut self,
         message: &Arc<Message>,
         receipt: Option<Receipt>,
-        published: PublishProgress,
+        progress: PublishProgress,
     ) -> Option<Event> {
-        let published = match published {
+        let progress = match progress {
             PublishProgress::Preparing(steps) => {
                 self.pending_step = Some(Box::new(PendingStep::Publish { message: message.clone(), receipt, steps }));
                 return None;
             }
-            published => published,
+            progress => progress,
         };
+
+        // MQTT 3 cannot report a temporary failure, so the connection is paused and the node retries the publish.
         if let Some(receipt) = receipt
             && self.session.is_throttled_by_pausing()
-            && let Some(retry_delay) = self.retry_delay_for(&published, receipt)
+            && let Some(retry_delay) = self.retry_delay_for(&progress, receipt)
         {
             self.throttled =
                 Some(Box::new(Throttled { request: ThrottledRequest::Publish(message.clone(), receipt), retry_delay }));
             return None;
         }
-        match published {
+
+        match progress {
             PublishProgress::Complete(PublishOutcome::NotAuthorized) if self.broker.packet_traces.is_active() => {
                 self.tracer().denied_publish(&message.topic);
             }
@@ -125,15 +129,16 @@ impl<T: Transport> Engine<T> {
             }
             _ => {}
         }
+
         let receipt = receipt?;
-        let outcome = self.pending_outcomes.resolve_or_enqueue(receipt, published)?;
+        let outcome = self.pending_outcomes.resolve_or_enqueue(receipt, progress)?;
         Some(Event::Published { receipt, outcome })
     }
 
     /// Returns the delay before a failed publish is retried, or `None` if it is not retried. A retry is safe only if
     /// the message reached no subscriber or duplicates are allowed.
-    fn retry_delay_for(&mut self, published: &PublishProgress, receipt: Receipt) -> Option<RetryDelay> {
-        match published {
+    fn retry_delay_for(&mut self, progress: &PublishProgress, receipt: Receipt) -> Option<RetryDelay> {
+        match progress {
             PublishProgress::Complete(PublishOutcome::OverQuota { retry_after_ms }) => {
                 let connection = self.transport.connection()?.clone();
                 Some(Box::pin(self.broker.publisher.clone().wait_for_quota(connection, *retry_after_ms)))
@@ -161,10 +166,11 @@ impl<T: Transport> Engine<T> {
             || self.read_ahead.as_ref().is_some_and(|ahead| ahead.unprocessed_publishes() > 0)
     }
 
+    /// Repeats the throttled request, now that its delay has passed.
     pub(crate) fn retry(&mut self) -> Option<Event> {
-        let what = self.throttled.take()?.request;
+        let request = self.throttled.take()?.request;
         let connection = self.transport.connection()?;
-        match what {
+        match request {
             ThrottledRequest::Publish(message, receipt) => {
                 let published = self.broker.publisher.publish_authorized(connection, &message, Some(receipt));
                 self.handle_publish_result(&message, Some(receipt), published)

@@ -43,7 +43,7 @@ pub(crate) fn send(transport: &mut impl Transport, outgoing: &Outgoing) -> Resul
 pub(crate) fn send_final_packet(
     transport: &mut impl Transport,
     ending: &DisconnectPlan,
-    elsewhere: Option<Arc<str>>,
+    server_reference: Option<Arc<str>>,
 ) -> bool {
     let has_lease = transport.connection().is_none_or(|connection| connection.has_lease());
     if transport.is_closed() || !has_lease {
@@ -58,12 +58,12 @@ pub(crate) fn send_final_packet(
         }
         DisconnectPacket::Disconnect(code) => {
             use ReasonCode::{ServerMoved, ServerShuttingDown, UseAnotherServer};
-            let drains = matches!(code, ServerShuttingDown | UseAnotherServer | ServerMoved);
+            let is_draining = matches!(code, ServerShuttingDown | UseAnotherServer | ServerMoved);
             // The server reference lists plain MQTT addresses, which TLS, WebSocket and QUIC clients cannot use.
-            let server_reference = elsewhere.filter(|_| drains && transport.is_plain_tcp());
-            let goodbye = |server_reference| Outgoing::Disconnect { code, server_reference, reason_string };
-            match transport.encode(&goodbye(server_reference), Protocol::V5) {
-                Err(PacketTooLarge) => transport.encode(&goodbye(None), Protocol::V5),
+            let server_reference = if is_draining && transport.is_plain_tcp() { server_reference } else { None };
+            let disconnect = |server_reference| Outgoing::Disconnect { code, server_reference, reason_string };
+            match transport.encode(&disconnect(server_reference), Protocol::V5) {
+                Err(PacketTooLarge) => transport.encode(&disconnect(None), Protocol::V5),
                 sent => sent,
             }
         }
