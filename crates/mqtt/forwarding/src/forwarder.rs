@@ -81,8 +81,8 @@ impl Forwarder {
         let me = me.unwrap_or_default();
         let live: BTreeMap<NodeId, Incarnation> = members
             .iter()
-            .filter(|(_, standing)| standing.alive)
-            .map(|(node, standing)| (*node, standing.last_incarnation))
+            .filter(|(_, member)| member.alive)
+            .map(|(node, member)| (*node, member.last_incarnation))
             .collect();
         // Record the incarnations, then open the streams to the peers, then update the peers' routes. A new stream's
         // first items contain the incarnations, and a stream to a peer must exist before that peer's routes are
@@ -102,14 +102,14 @@ impl Forwarder {
             }
         }
         drop(own);
-        self.ready_incarnation.send_if_modified(|begun| std::mem::replace(begun, me.max(*begun)) < me);
+        self.ready_incarnation.send_if_modified(|ready| std::mem::replace(ready, me.max(*ready)) < me);
     }
 
     /// Waits until forwarding is set up for this incarnation, which means that all members that registered earlier are
     /// known, and usually their routes too.
     pub async fn wait_until_ready(&self, incarnation: Incarnation) {
         // This cannot fail, because `self` owns the sender.
-        let _ = self.ready_incarnation.subscribe().wait_for(|begun| *begun >= incarnation).await;
+        let _ = self.ready_incarnation.subscribe().wait_for(|ready| *ready >= incarnation).await;
 
         // Each peer with unknown routes chooses a member of a shared subscription by itself, so two would both deliver.
         let routes_known = async {
@@ -165,35 +165,42 @@ impl Forwarder {
     /// Sends the message to any peer that announced a matching route while the message was being queued for the other
     /// peers. A session may be moving to that peer, and this node may already have acknowledged the route. If the route
     /// arrives after this check, the session still gets the message from its queue on its old node.
+    #[allow(clippy::too_many_arguments)]
     async fn send_to_new_routes(
         &self,
         message: &Message,
         items: &EncodedMessage,
         local: &NodeDelivery,
-        view: Option<u64>,
+        routes_version: Option<u64>,
         guard: Option<Arc<dyn WillGuard>>,
-        (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<PendingReceipt>>),
+        mut peers: Vec<(NodeId, NodeDelivery)>,
+        mut sent: Vec<Option<PendingReceipt>>,
     ) -> PendingAcks {
-        if self.routes_changed_since(view) {
-            // Sessions that move between nodes use no pattern routes.
-            let wanting = self.routes.remote.read().unresolved_routes(&message.topic, message.qos).nodes;
-            for node in wanting {
-                if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
-                    if let Some(flushed) = guard.clone().and_then(|guard| guard.wait_for(&message.topic, vec![node]))
-                        && !flushed.await
-                    {
-                        continue;
-                    }
-                    let part = NodeDelivery {
-                        id: local.id,
-                        will_incarnation: local.will_incarnation,
-                        ..NodeDelivery::plain()
-                    };
-                    sent.push(self.send(node, items.item_for(&part)).await);
-                    peers.push((node, part));
-                }
-            }
+        if !self.routes_changed_since(routes_version) {
+            return pending_acks(peers, sent);
         }
+
+        // Sessions that move between nodes use no pattern routes.
+        let nodes = self.routes.remote.read().unresolved_routes(&message.topic, message.qos).nodes;
+        for node in nodes {
+            let has_message = peers.iter().any(|(peer, recipients)| *peer == node && recipients.plain);
+            if has_message {
+                continue;
+            }
+
+            // The node must deliver the will of the publisher's previous connection first.
+            if let Some(flushed) = guard.clone().and_then(|guard| guard.wait_for(&message.topic, vec![node]))
+                && !flushed.await
+            {
+                continue;
+            }
+
+            let recipients =
+                NodeDelivery { id: local.id, will_incarnation: local.will_incarnation, ..NodeDelivery::plain() };
+            sent.push(self.send(node, items.item_for(&recipients)).await);
+            peers.push((node, recipients));
+        }
+
         pending_acks(peers, sent)
     }
 
@@ -208,8 +215,8 @@ impl Forwarder {
     }
 
     /// Returns true if a peer has announced routes since the given version.
-    fn routes_changed_since(&self, view: Option<u64>) -> bool {
-        view.is_some_and(|view| view != self.routes.version())
+    fn routes_changed_since(&self, version: Option<u64>) -> bool {
+        version.is_some_and(|version| version != self.routes.version())
     }
 
     fn announce_change(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
@@ -267,16 +274,19 @@ impl RouteAnnouncer for Forwarder {
         if peers.is_empty() {
             return None;
         }
+
+        // The streams are ordered, so a peer that acknowledges this digest has applied all earlier route changes.
         let item = own.digest();
         let mut sent = Vec::with_capacity(peers.len());
         for peer in peers {
             match streams.try_send_batched(peer, item.clone()) {
-                Ok(one) => sent.push(one.wait_for_ack()),
+                Ok(receipt) => sent.push(receipt.wait_for_ack()),
                 // The peer is no longer live.
                 Err(EnqueueError::NoStream) => {}
                 Err(EnqueueError::Full) => return Some(Box::pin(std::future::ready(false))),
             }
         }
+
         let routes = self.routes.clone();
         Some(Box::pin(async move {
             if join_all(sent).await.into_iter().all(|is_acknowledged| is_acknowledged) {
@@ -314,6 +324,7 @@ impl PeerPublisher for Forwarder {
         check: &dyn ConditionCheck,
         narrow: &dyn Fn(&mut PatternMatch) -> bool,
     ) -> Option<FanOut> {
+        // A match without any remaining destination needs no lookup.
         let narrow = |found: &mut PatternMatch| !self.keep_own_group(found) || narrow(found);
         self.routes.plan(topic, qos, check, narrow, |remote, matches| remote.fan_out(matches, topic, qos, client_hash))
     }
@@ -384,8 +395,8 @@ impl PeerPublisher for Forwarder {
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {
         let Some((_, first)) = peers.first() else { return };
         let Some(items) = EncodedMessage::encode(&message, first) else { return };
-        for (peer, part) in peers {
-            if self.streams.try_send_without_receipt(peer, items.item_for(&part)) == Err(EnqueueError::Full) {
+        for (peer, recipients) in peers {
+            if self.streams.try_send_without_receipt(peer, items.item_for(&recipients)) == Err(EnqueueError::Full) {
                 count_full_queue_drop();
             }
         }
@@ -396,8 +407,8 @@ impl PeerPublisher for Forwarder {
             return PendingAcks::none();
         };
         let mut sent = Vec::with_capacity(peers.len());
-        for (peer, part) in &peers {
-            let queued = self.streams.try_send(*peer, items.item_for(part));
+        for (peer, recipients) in &peers {
+            let queued = self.streams.try_send(*peer, items.item_for(recipients));
             if matches!(queued, Err(EnqueueError::Full)) {
                 count_full_queue_drop();
             }
@@ -406,49 +417,53 @@ impl PeerPublisher for Forwarder {
         pending_acks(peers, sent)
     }
 
-    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> EnqueueFuture {
-        self.publish_guarded(message, spread, None)
+    fn publish(self: Arc<Self>, message: Arc<Message>, fan_out: FanOut) -> EnqueueFuture {
+        self.publish_guarded(message, fan_out, None)
     }
 
     fn publish_guarded(
         self: Arc<Self>,
         message: Arc<Message>,
-        spread: FanOut,
+        fan_out: FanOut,
         guard: Option<Arc<dyn WillGuard>>,
     ) -> EnqueueFuture {
-        if self.has_no_remote_targets(&spread) {
+        if self.has_no_remote_targets(&fan_out) {
             return PendingAcks::none().into_ready();
         }
-        let FanOut { local, peers, routes_version, .. } = spread;
+        let FanOut { local, peers, routes_version, .. } = fan_out;
         let Some(items) = EncodedMessage::encode(&message, &local) else {
             return PendingAcks::none().into_ready();
         };
+
+        // Usually every stream has capacity, and the message is queued without a wait.
         let mut sent = Vec::with_capacity(peers.len());
-        let mut without_room = Vec::new();
-        for (place, (peer, part)) in peers.iter().enumerate() {
-            let queued = self.streams.try_send(*peer, items.item_for(part));
+        let mut full_peers = Vec::new();
+        for (index, (peer, recipients)) in peers.iter().enumerate() {
+            let queued = self.streams.try_send(*peer, items.item_for(recipients));
             if matches!(queued, Err(EnqueueError::Full)) {
-                without_room.push((place, *peer, items.item_for(part)));
+                full_peers.push((index, *peer, items.item_for(recipients)));
             }
             sent.push(queued.ok());
         }
-        if without_room.is_empty() && !self.routes_changed_since(routes_version) {
+        if full_peers.is_empty() && !self.routes_changed_since(routes_version) {
             return pending_acks(peers, sent).into_ready();
         }
+
+        // Wait for the full streams concurrently. Routes may change meanwhile.
         Either::Right(Box::pin(async move {
-            let waited = without_room.into_iter().map(|(place, peer, item)| {
+            let sends = full_peers.into_iter().map(|(index, peer, item)| {
                 let sending = self.send(peer, item);
-                async move { (place, sending.await) }
+                async move { (index, sending.await) }
             });
-            for (place, queued) in join_all(waited).await {
-                sent[place] = queued;
+            for (index, queued) in join_all(sends).await {
+                sent[index] = queued;
             }
-            self.send_to_new_routes(&message, &items, &local, routes_version, guard, (peers, sent)).await
+            self.send_to_new_routes(&message, &items, &local, routes_version, guard, peers, sent).await
         }))
     }
 
-    fn has_no_remote_targets(&self, spread: &FanOut) -> bool {
-        spread.peers.is_empty() && !self.routes_changed_since(spread.routes_version)
+    fn has_no_remote_targets(&self, fan_out: &FanOut) -> bool {
+        fan_out.peers.is_empty() && !self.routes_changed_since(fan_out.routes_version)
     }
 }
 
@@ -467,17 +482,20 @@ async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Pendi
     if Mutant::AcknowledgedBeforePeerReceipt.is_on() {
         return PeerAcks::default();
     }
-    for ((peer, part), sent) in peers.into_iter().zip(sent) {
+    for ((peer, recipients), sent) in peers.into_iter().zip(sent) {
         let receipt = match sent {
             Some(sent) => sent.wait_for_receipt().await,
             None => None,
         };
-        // A peer that died or restarted may have delivered the message first.
-        unmatched &= receipt.as_ref().is_some_and(|(answer, may_be_resent)| !may_be_resent && is_unmatched(answer));
-        let answer = receipt.map(|(answer, _)| answer);
-        rejected |= answer.as_ref().is_some_and(is_rejection);
-        let client_hash = part.client_hash;
-        let failed = failed_groups(part, answer.as_ref()).into_iter();
+
+        // The message is unmatched only if every peer says so. A peer that died, or got the message twice, may have
+        // delivered it.
+        unmatched &= receipt.as_ref().is_some_and(|(response, may_be_resent)| !may_be_resent && is_unmatched(response));
+        let response = receipt.map(|(response, _)| response);
+        rejected |= response.as_ref().is_some_and(is_rejection);
+
+        let client_hash = recipients.client_hash;
+        let failed = failed_groups(recipients, response.as_ref()).into_iter();
         let tried = || BTreeSet::from([Destination::Peer(peer)]);
         unserved.extend(failed.map(|group| UnservedGroup { group, tried: tried(), client_hash }));
     }

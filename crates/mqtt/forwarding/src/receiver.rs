@@ -32,7 +32,7 @@ impl StreamReceiver {
         message: &[u8],
         waited: Duration,
         age: Duration,
-        part: &NodeDelivery,
+        recipients: &NodeDelivery,
     ) -> ItemOutcome {
         let mut message: Message = match payload::decode(message) {
             Ok(message) => message,
@@ -41,12 +41,13 @@ impl StreamReceiver {
         reduce_expiry(&mut message.properties, waited);
         self.received.increment(1);
         let LocalDeliveryOutcome { unserved, ack_delay, rejected, unmatched } =
-            self.delivery.deliver_forwarded(Arc::new(message), part, age);
+            self.delivery.deliver_forwarded(Arc::new(message), recipients, age);
+
         // If delivery failed, report the failure instead of a backpressure delay. Redirecting the message to another
         // node already slows the publisher.
         match ack_delay {
             _ if !unserved.is_empty() || rejected => {
-                ItemOutcome::Response(stream_items::encode_not_served(part, &unserved, rejected))
+                ItemOutcome::Response(stream_items::encode_not_served(recipients, &unserved, rejected))
             }
             Some(ack_delay) => ItemOutcome::Throttled(ack_delay),
             None if unmatched => ItemOutcome::Response(stream_items::encode_unmatched()),
@@ -63,7 +64,7 @@ impl StreamReceiver {
         age: Duration,
     ) -> ItemOutcome {
         let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
-        let part = NodeDelivery {
+        let recipients = NodeDelivery {
             plain: partial.plain,
             groups: texts(partial.groups),
             except: partial.other_groups.then(|| texts(partial.except)),
@@ -71,7 +72,7 @@ impl StreamReceiver {
             id: partial.id,
             ..common
         };
-        self.deliver(from, &partial.message, waited, age, &part)
+        self.deliver(from, &partial.message, waited, age, &recipients)
     }
 }
 
@@ -88,6 +89,8 @@ impl StreamItemHandler for StreamReceiver {
             Ok(decoded) => decoded,
             Err(error) => return drop_undecodable(from, &error),
         };
+
+        // A node that was fenced may resume and send a will that another node has already published in its place.
         if will_incarnation > 0
             && self.routes.remote.read().has_ended(from, Incarnation(will_incarnation))
             && !Mutant::FencedWillDelivered.is_on()
@@ -95,6 +98,7 @@ impl StreamItemHandler for StreamReceiver {
             counter!("rollcall_messages_dropped_total", "reason" => "publisher_gone").increment(1);
             return ItemOutcome::Accepted;
         }
+
         let publisher = str::from_utf8(&publisher).ok().and_then(|id| ClientId::new(id).ok());
         let common = NodeDelivery { publisher, is_tentative: tentative, ..NodeDelivery::plain() };
         match item {

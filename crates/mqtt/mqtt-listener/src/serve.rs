@@ -61,7 +61,16 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
         Accepted::Quic(_) => "quic",
     });
     let is_quic = connection.is_quic();
-    let dispatch_permit = is_quic.then_some(dispatch_permit);
+
+    // A TCP socket returns its permit now. A QUIC handshake keeps it a little longer, in `evicted` below.
+    let dispatch_permit = if is_quic {
+        Some(dispatch_permit)
+    } else {
+        drop(dispatch_permit);
+        None
+    };
+
+    // Run the handshakes of the transport, until the node closes, the timeout expires or the socket is evicted.
     let timeout = ConnectTimeout::new(shared.limits.connect_timeout_ms, accepted_at, shared.broker.lease.now());
     let has_filters = matches!(connection, Accepted::Tcp(_, transport) if transport != Transport::Tcp);
     let layers: Pin<Box<dyn Future<Output = _>>> = match connection {
@@ -70,7 +79,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
         }
         Accepted::Quic(incoming) => Box::pin(quic::open(*incoming, peer, &shared, gate.clone())),
     };
-    let not = |cause| ConnectFailure { cause, detail: String::new(), address: peer };
+    let failure_of = |cause| ConnectFailure { cause, detail: String::new(), address: peer };
     let evicted = async {
         if let Some(_permit) = dispatch_permit {
             tokio::time::sleep(PERMIT_DURATION).await;
@@ -79,22 +88,26 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext, han
     };
     let result = tokio::select! {
         biased;
-        () = closing.wait() => Err(not(ConnectFailureCause::Closing)),
-        result = timeout.run(layers) => result.unwrap_or_else(|| Err(not(ConnectFailureCause::ConnectTimeout))),
-        () = evicted => Err(not(ConnectFailureCause::Evicted)),
+        () = closing.wait() => Err(failure_of(ConnectFailureCause::Closing)),
+        result = timeout.run(layers) => result.unwrap_or_else(|| Err(failure_of(ConnectFailureCause::ConnectTimeout))),
+        () = evicted => Err(failure_of(ConnectFailureCause::Evicted)),
     };
     socket.end_client_wait();
+
     let MqttStream { io, closed, peer } = match result {
         Ok(stream) => stream,
+        // The TLS handshake never got its turn, so the node is at fault and not the client.
         Err(ConnectFailure { cause, address, .. })
             if gate.hello.get() == TlsHello::Queued && cause != ConnectFailureCause::Closing =>
         {
             shared.broker.overload.record_shed_socket();
-            let failure = ConnectFailure { address, ..not(ConnectFailureCause::Overloaded) };
+            let failure = ConnectFailure { address, ..failure_of(ConnectFailureCause::Overloaded) };
             return record_connect_failure(&shared.broker, failure);
         }
-        Err(ended) => return record_connect_failure(&shared.broker, ended),
+        Err(failure) => return record_connect_failure(&shared.broker, failure),
     };
+
+    // From here on, the stream carries MQTT packets.
     let wire = WireCodec::new(shared.limits.packet_bytes_max, shared.name_policy, shared.reason_strings)
         .with_traffic_counters(socket.traffic_counters());
     let engine = Engine::new(Dependencies {

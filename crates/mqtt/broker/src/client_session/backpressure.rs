@@ -36,15 +36,18 @@ pub(crate) fn source_hash(client_id: &ClientId) -> u64 {
 }
 
 #[inline]
-pub(crate) fn is_from_source(part: &NodeDelivery) -> bool {
+pub(crate) fn is_from_source(recipients: &NodeDelivery) -> bool {
     // Most messages have no hash.
-    part.client_hash != 0 && has_source_hash(part)
+    recipients.client_hash != 0 && has_source_hash(recipients)
 }
 
 #[inline(never)]
-fn has_source_hash(part: &NodeDelivery) -> bool {
+fn has_source_hash(recipients: &NodeDelivery) -> bool {
     let paces_itself = |id: &str| id.starts_with("$source/") || id.starts_with("$sink/");
-    part.publisher.as_ref().is_some_and(|id| paces_itself(id.as_str()) && part.client_hash == source_hash(id))
+    recipients
+        .publisher
+        .as_ref()
+        .is_some_and(|id| paces_itself(id.as_str()) && recipients.client_hash == source_hash(id))
 }
 
 /// Returns how long to delay a publisher's acknowledgement. `pressure` is the fill level of the subscriber's queue,
@@ -173,16 +176,16 @@ impl Backpressure {
     }
 
     /// Records a congested session, unless it has stalled for too long to wait for.
-    pub(crate) fn record_congestion(&mut self, pressed: CongestedSession, now: BootTime, metrics: &Metrics) {
-        let stuck = pressed.congestion.is_stuck(now, metrics);
-        let given_up =
-            if self.is_for_events { pressed.congestion.is_stalled_for(EVENT_STALL_TIMEOUT, now) } else { stuck };
-        if given_up {
+    pub(crate) fn record_congestion(&mut self, session: CongestedSession, now: BootTime, metrics: &Metrics) {
+        let stuck = session.congestion.is_stuck(now, metrics);
+        let has_stalled =
+            if self.is_for_events { session.congestion.is_stalled_for(EVENT_STALL_TIMEOUT, now) } else { stuck };
+        if has_stalled {
             return;
         }
-        self.pressure = self.pressure.max(pressed.pressure);
+        self.pressure = self.pressure.max(session.pressure);
         if self.congestions.len() < AWAITED_SESSIONS_MAX {
-            self.congestions.push(pressed.congestion);
+            self.congestions.push(session.congestion);
         }
     }
 
@@ -207,7 +210,7 @@ impl Backpressure {
     /// catches up. The delay grows quadratically with the queue's fill level: it is negligible just above half full and
     /// maximal for a full queue.
     pub(crate) fn remote_ack_delay(&self) -> Option<Duration> {
-        (!self.is_uncongested()).then(|| delay_for_pressure(self.pressure))
+        if self.is_uncongested() { None } else { Some(delay_for_pressure(self.pressure)) }
     }
 
     /// Returns the future that a local publisher or an event waits on for backpressure. It resolves when each slow
@@ -217,17 +220,17 @@ impl Backpressure {
         lease: Arc<dyn LeaseGate>,
         metrics: Arc<Metrics>,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let until = Instant::now() + ACK_DELAY_MAX;
+        let deadline = Instant::now() + ACK_DELAY_MAX;
         async move {
-            for spell in self.congestions {
+            for congestion in self.congestions {
                 // The congestion has often ended during the wait for earlier sessions or acknowledgements.
-                if spell.relieved.is_cancelled() {
+                if congestion.relieved.is_cancelled() {
                     continue;
                 }
                 // Boxed to keep the future small when it does not have to wait.
-                if Box::pin(timeout_at(until, spell.wait_for_end(self.is_for_events))).await.is_err() {
-                    spell.exclude_pause(&*lease);
-                    spell.is_stuck(lease.now(), &metrics);
+                if Box::pin(timeout_at(deadline, congestion.wait_for_end(self.is_for_events))).await.is_err() {
+                    congestion.exclude_pause(&*lease);
+                    congestion.is_stuck(lease.now(), &metrics);
                 }
             }
         }

@@ -136,7 +136,7 @@ impl ClientSession {
         self.release_held_back_if(HeldBackQueue::release_hold, limits, now)
     }
 
-    /// Queues the live messages that wait for retained messages, if the wait has lasted at least `longest`. Returns the
+    /// Queues the live messages that wait for retained messages, if the wait has lasted at least `held_min`. Returns the
     /// number of messages dropped.
     pub(crate) fn release_overdue_holds(&self, held_min: Duration, limits: QueueLimits, now: BootTime) -> usize {
         self.release_held_back_if(|held_back| held_back.elapsed() >= held_min, limits, now)

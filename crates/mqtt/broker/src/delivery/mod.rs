@@ -130,15 +130,15 @@ impl LocalDelivery {
     /// inbox. `marker` has the will's topic and QoS. Returns false if the marker must be repeated, because a QoS 0 will
     /// waits behind an earlier barrier, where new inbox messages could overtake it.
     pub(crate) fn place_barriers(&self, marker: &Message) -> bool {
-        let wanted =
+        let matches =
             self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain()).sessions;
         let members = self.subscriptions.members_with_inbox(&marker.topic);
         if marker.qos == QoS::AtMostOnce {
-            let mut sessions = wanted.iter().map(|one| &one.session).chain(&members);
+            let mut sessions = matches.iter().map(|matched| &matched.session).chain(&members);
             return !sessions.any(|session| session.may_be_overtaken(&marker.topic));
         }
-        for one in wanted.iter().filter(|one| one.session.reads_from_inbox(one.qos)) {
-            one.session.place_barrier();
+        for matched in matches.iter().filter(|matched| matched.session.reads_from_inbox(matched.qos)) {
+            matched.session.place_barrier();
         }
         // Only the inbox group knows which member has the will.
         for member in members {
@@ -160,31 +160,36 @@ impl LocalDelivery {
         true
     }
 
-    /// Queues a message once for each matching local session that `part` selects, and records slow subscribers in
-    /// `slow`. If the chosen member of a shared subscription cannot accept the message, other local members are tried.
+    /// Queues a message once for each matching local session that `recipients` selects, and records slow subscribers in
+    /// `backpressure`. If the chosen member of a shared subscription cannot accept the message, other local members are tried.
     /// If none can, the result lists that subscription, or at QoS 0 the message is dropped for it.
     pub(crate) fn deliver(
         &self,
         message: &Arc<Message>,
         check: &dyn ConditionCheck,
         from: Option<&ClientSession>,
-        part: &NodeDelivery,
-        slow: &mut Backpressure,
+        recipients: &NodeDelivery,
+        backpressure: &mut Backpressure,
     ) -> DeliverySummary {
-        self.deliver_matches(message, self.subscriptions.matching_sessions(message, check, from, part), part, slow)
+        self.deliver_matches(
+            message,
+            self.subscriptions.matching_sessions(message, check, from, recipients),
+            recipients,
+            backpressure,
+        )
     }
 
     fn deliver_matches(
         &self,
         message: &Arc<Message>,
         matches: Matches,
-        part: &NodeDelivery,
-        slow: &mut Backpressure,
+        recipients: &NodeDelivery,
+        backpressure: &mut Backpressure,
     ) -> DeliverySummary {
-        if is_republished(part) {
-            self.deliver_once(message, matches, part, slow)
+        if is_republished(recipients) {
+            self.deliver_once(message, matches, recipients, backpressure)
         } else {
-            self.deliver_all(message, matches, part, slow)
+            self.deliver_all(message, matches, recipients, backpressure)
         }
     }
 
@@ -194,90 +199,108 @@ impl LocalDelivery {
         &self,
         message: &Arc<Message>,
         mut matches: Matches,
-        part: &NodeDelivery,
-        slow: &mut Backpressure,
+        recipients: &NodeDelivery,
+        backpressure: &mut Backpressure,
     ) -> DeliverySummary {
         // The lock is held until the message is queued, because two leaders may send it concurrently.
         let mut recent = self.republished.lock();
-        let is_new_here = !recent.contains((part.id, Receiver::Node));
-        let is_new = |one: &MatchedSession| match &one.group {
-            Some(shared) => !recent.contains((part.id, Receiver::Shared(shared))),
-            None => is_new_here && !recent.contains((part.id, Receiver::Session(one.session.number))),
+
+        // Remove the sessions and shared subscriptions that already have the message.
+        let is_new_here = !recent.contains((recipients.id, Receiver::Node));
+        let is_new = |matched: &MatchedSession| match &matched.group {
+            Some(shared) => !recent.contains((recipients.id, Receiver::Shared(shared))),
+            None => is_new_here && !recent.contains((recipients.id, Receiver::Session(matched.session.number))),
         };
-        matches.sessions.retain(|one| is_new(one));
-        matches.undecided.retain(|(one, _)| is_new(one));
-        let all = matches.sessions.iter().chain(matches.undecided.iter().map(|(one, _)| one));
-        let direct = all.filter(|one| !one.session.reads_from_inbox(one.qos));
-        let offered: Vec<_> = direct.map(|one| (one.group.clone(), one.session.number)).collect();
-        let mut summary = self.deliver_all(message, matches, part, slow);
-        summary.unserved.retain(|shared| !recent.contains((part.id, Receiver::Shared(shared))));
+        matches.sessions.retain(|matched| is_new(matched));
+        matches.undecided.retain(|(matched, _)| is_new(matched));
+
+        // Deliver to the others. Those that read from an inbox are deduplicated there.
+        let all = matches.sessions.iter().chain(matches.undecided.iter().map(|(matched, _)| matched));
+        let direct = all.filter(|matched| !matched.session.reads_from_inbox(matched.qos));
+        let offered: Vec<_> = direct.map(|matched| (matched.group.clone(), matched.session.number)).collect();
+        let mut summary = self.deliver_all(message, matches, recipients, backpressure);
+        summary.unserved.retain(|shared| !recent.contains((recipients.id, Receiver::Shared(shared))));
+
+        // Remember who has accepted it. The whole node counts only if no session has rejected it.
         for (shared, session) in &offered {
             let receiver = match shared {
                 Some(shared) if !summary.unserved.contains(shared) => Receiver::Shared(shared),
-                None if !slow.is_rejected() => Receiver::Node,
-                None if !slow.rejected_by.contains(session) => Receiver::Session(*session),
+                None if !backpressure.is_rejected() => Receiver::Node,
+                None if !backpressure.rejected_by.contains(session) => Receiver::Session(*session),
                 _ => continue,
             };
-            recent.insert((part.id, receiver));
+            recent.insert((recipients.id, receiver));
         }
         summary
     }
 
+    /// Queues the message for all matching sessions, and finds the shared subscriptions that no member has served.
     fn deliver_all(
         &self,
         message: &Arc<Message>,
         matches: Matches,
-        part: &NodeDelivery,
-        slow: &mut Backpressure,
+        recipients: &NodeDelivery,
+        backpressure: &mut Backpressure,
     ) -> DeliverySummary {
         let Matches { mut sessions, undecided, matched } = matches;
+
+        // An expensive condition is evaluated in the background. A session that waits for one must get the
+        // publisher's later messages after it.
         if !undecided.is_empty() || !self.deferred.is_empty() {
-            self.defer(message, part, (&mut sessions, undecided), slow);
+            self.defer(message, recipients, (&mut sessions, undecided), backpressure);
         }
+
         // A member may have unsubscribed since the publisher's node chose this node.
         let mut unserved = Vec::new();
-        for named in &part.groups {
-            if !sessions.iter().any(|one| one.group.as_ref() == Some(named)) {
-                unserved.push(named.clone());
+        for group in &recipients.groups {
+            if !sessions.iter().any(|session| session.group.as_ref() == Some(group)) {
+                unserved.push(group.clone());
             }
         }
-        self.enqueue_matches(message, part, sessions, &mut unserved, slow);
-        slow.exempt_source(is_from_source(part));
+
+        self.enqueue_matches(message, recipients, sessions, &mut unserved, backpressure);
+        backpressure.exempt_source(is_from_source(recipients));
+
+        // A QoS 0 message is not offered to members on other nodes.
         if message.qos == QoS::AtMostOnce {
             unserved.drain(..).for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
         }
         DeliverySummary { matched, unserved }
     }
 
-    /// Adds to `unserved` the shared subscriptions in which no member could accept the message.
+    /// Queues the message for each matched session that does not get it from its inbox. Adds to `unserved` the shared
+    /// subscriptions in which no member could accept it.
     fn enqueue_matches(
         &self,
         message: &Arc<Message>,
-        part: &NodeDelivery,
-        wanted: MatchedSessions,
+        recipients: &NodeDelivery,
+        matches: MatchedSessions,
         unserved: &mut Vec<Arc<str>>,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) {
         let now = batch::now(&*self.lease);
-        for MatchedSession { session, qos, retain_as_published, subscription_ids, group } in wanted {
+        for MatchedSession { session, qos, retain_as_published, subscription_ids, group } in matches {
             if session.reads_from_inbox(qos.min(message.qos)) {
                 continue;
             }
+
             let delivery = Delivery {
                 retain: message.retain && retain_as_published,
                 subscription_ids,
                 group: group.clone(),
-                id: part.id,
+                id: recipients.id,
                 ..Delivery::new(message.clone(), qos.min(message.qos), now)
             };
             let enqueue = || match &group {
-                None => self.charge_and_enqueue(&session, delivery, now, slow),
-                Some(_) => self.enqueue_shared(&session, delivery, part.client_hash, now, slow),
+                None => self.charge_and_enqueue(&session, delivery, now, backpressure),
+                Some(_) => self.enqueue_shared(&session, delivery, recipients.client_hash, now, backpressure),
             };
-            // Older nodes send QoS 0 wills with ids that may have the tag.
-            let is_queued = if is_will_id(part.id) && message.qos == QoS::ExactlyOnce {
+
+            // A second node may repeat a will, and at QoS 2 the repeat must be dropped. The QoS is checked too, because
+            // older nodes send QoS 0 wills with ids that may look like a will's.
+            let is_queued = if is_will_id(recipients.id) && message.qos == QoS::ExactlyOnce {
                 let recipient = group.as_deref().map_or(Receiver::Session(session.number), Receiver::Shared);
-                self.recent_wills.lock().deliver_once((part.id, recipient), enqueue)
+                self.recent_wills.lock().deliver_once((recipients.id, recipient), enqueue)
             } else {
                 enqueue()
             };
@@ -317,13 +340,15 @@ impl LocalDelivery {
         session: &ClientSession,
         delivery: Delivery,
         now: BootTime,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) -> bool {
         if self.config.filter_at_delivery && self.is_forbidden(session, &delivery) {
             self.metrics.record_dropped(DropReason::Filtered);
             return false;
         }
-        if let Some(link) = session.inbox.as_ref().filter(|_| delivery.qos > QoS::AtMostOnce) {
+        if let Some(link) = &session.inbox
+            && delivery.qos > QoS::AtMostOnce
+        {
             return self.send_to_inbox(session, link, delivery);
         }
         if !self.charge_delivery(delivery.qos) {
@@ -334,7 +359,7 @@ impl LocalDelivery {
 
         let qos = delivery.qos;
         let drops_oldest = self.config.queue_policy == QueuePolicy::DropOldest;
-        if self.enqueue(session, delivery, drops_oldest, now, slow) {
+        if self.enqueue(session, delivery, drops_oldest, now, backpressure) {
             return true;
         }
 
@@ -345,17 +370,17 @@ impl LocalDelivery {
         } else {
             self.count_overflow(session, 1, qos);
             if qos > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject {
-                slow.rejected_by.push(session.number);
+                backpressure.rejected_by.push(session.number);
             }
         }
         false
     }
 
-    /// An operator's live subscription has no identity, and may read everything.
-    fn is_forbidden(&self, session: &ClientSession, Delivery { message, qos, .. }: &Delivery) -> bool {
-        session.identity().is_some_and(|SessionIdentity { account, source }| {
-            !self.admission.may_read(&account, &session.client_id, &message.topic, *qos, source)
-        })
+    /// Returns true if the session's user may not read the message. An operator's live subscription has no identity,
+    /// and may read everything.
+    fn is_forbidden(&self, session: &ClientSession, delivery: &Delivery) -> bool {
+        let Some(SessionIdentity { account, source }) = session.identity() else { return false };
+        !self.admission.may_read(&account, &session.client_id, &delivery.message.topic, delivery.qos, source)
     }
 
     /// Counts messages dropped from a full in-memory queue, and reports the first time that this happens to a session.
@@ -379,8 +404,8 @@ impl LocalDelivery {
         }
     }
 
-    /// A client that would have kept up without the pause must not miss a message unknowingly. The close tells it that
-    /// its session has ended.
+    /// Closes a connection whose queue has overflowed only because this node was paused. Its client would have kept up,
+    /// so it must not miss a message unknowingly. The close tells it that its session has ended.
     fn close_if_dropped_by_pause(&self, session: &ClientSession) {
         if Mutant::PauseDropsUnnoticed.is_on() || !session.is_congested_by_pause(&*self.lease) {
             return;
@@ -399,7 +424,7 @@ impl LocalDelivery {
         mut delivery: Delivery,
         drops_oldest: bool,
         now: BootTime,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) -> bool {
         let qos = delivery.qos;
         let is_event = is_event(&delivery);
@@ -410,14 +435,14 @@ impl LocalDelivery {
         if session.is_memory_charged() {
             memory = self.memory_level();
             stalled_before = self.stall_detector.stalled_before(memory, now);
-            delivery.memory_charge = Some(slow.charge_memory(&delivery.message, &self.memory));
+            delivery.memory_charge = Some(backpressure.charge_memory(&delivery.message, &self.memory));
             session.exclude_pause(&*self.lease);
         }
 
         let bounds = self.session_limits.memory_queue(&session.username);
-        let congestion_check = slow.check_for_qos(qos);
-        let terms = OfferTerms { bounds, memory, stalled_before, drops_oldest, congestion_check };
-        let Ok(outcome) = session.deliver(delivery, terms, now) else {
+        let congestion_check = backpressure.check_for_qos(qos);
+        let offer = OfferTerms { bounds, memory, stalled_before, drops_oldest, congestion_check };
+        let Ok(outcome) = session.deliver(delivery, offer, now) else {
             self.traces.record(trace_id, &session.client_id, TraceEvent::ClientOffline);
             self.record_missed_event(session, is_event);
             return false;
@@ -425,7 +450,7 @@ impl LocalDelivery {
 
         if let Some(congested) = outcome.congested {
             congested.congestion.exclude_pause(&*self.lease);
-            slow.record_congestion(congested, now, &self.metrics);
+            backpressure.record_congestion(congested, now, &self.metrics);
         }
         if outcome.is_memory_full && outcome.result != OfferResult::NotStored {
             self.metrics.queue_memory_limited.increment(1);
@@ -462,12 +487,12 @@ impl LocalDelivery {
 
     /// Returns a future that delays a publish's acknowledgement for congested local sessions, or `None` if there are
     /// none.
-    pub(crate) fn backpressure_wait(&self, slow: Backpressure) -> Option<BackpressureWait> {
-        if slow.is_uncongested() {
+    pub(crate) fn backpressure_wait(&self, backpressure: Backpressure) -> Option<BackpressureWait> {
+        if backpressure.is_uncongested() {
             return None;
         }
         self.metrics.acknowledgements_delayed.increment(1);
-        Some(Box::pin(slow.wait_for_relief(self.lease.clone(), self.metrics.clone())))
+        Some(Box::pin(backpressure.wait_for_relief(self.lease.clone(), self.metrics.clone())))
     }
 
     /// Counts a shared subscription message toward the rate limit and queues it for this member or another local one.
@@ -479,14 +504,18 @@ impl LocalDelivery {
         delivery: Delivery,
         client_hash: u64,
         now: BootTime,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) -> bool {
         if !self.charge_delivery(delivery.qos) {
             return true;
         }
         let (message, group) = (delivery.message.clone(), delivery.group.clone());
-        self.enqueue(member, delivery, false, now, slow)
-            || group.is_some_and(|group| self.enqueue_for_member(&message, (&group, client_hash), 1, now, slow))
+        if self.enqueue(member, delivery, false, now, backpressure) {
+            return true;
+        }
+
+        let Some(group) = group else { return false };
+        self.enqueue_for_member(&message, (&group, client_hash), 1, now, backpressure)
     }
 
     /// Queues a message for a local member of a shared subscription, after `tried` failed attempts. The message was
@@ -498,7 +527,7 @@ impl LocalDelivery {
         (group, client_hash): (&Arc<str>, u64),
         tried: usize,
         now: BootTime,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) -> bool {
         for attempt in 0..MEMBER_ATTEMPTS_MAX {
             let Some(MatchedSession { session, qos, retain_as_published, subscription_ids, group }) =
@@ -512,7 +541,7 @@ impl LocalDelivery {
                 group,
                 ..Delivery::new(message.clone(), qos.min(message.qos), now)
             };
-            if self.enqueue(&session, delivery, false, now, slow) {
+            if self.enqueue(&session, delivery, false, now, backpressure) {
                 return true;
             }
         }

@@ -116,50 +116,55 @@ impl SharedDispatcher {
     }
 
     fn has_persistent_member(&self, filter: &str) -> bool {
-        self.peers.member_destinations(filter).iter().any(|(home, _)| matches!(home, Destination::Inboxes(_)))
+        self.peers
+            .member_destinations(filter)
+            .iter()
+            .any(|(destination, _)| matches!(destination, Destination::Inboxes(_)))
     }
 
     fn non_inbox_destinations(&self, filter: &str) -> BTreeSet<Destination> {
-        let homes = self.peers.member_destinations(filter).into_iter().map(|(home, _)| home);
-        homes.filter(|home| !matches!(home, Destination::Inboxes(_))).collect()
+        let destinations = self.peers.member_destinations(filter).into_iter().map(|(destination, _)| destination);
+        destinations.filter(|destination| !matches!(destination, Destination::Inboxes(_))).collect()
     }
 
     /// Offers the message to the remaining nodes and inbox groups that have members of the shared subscription. Returns
     /// false if none accepted it.
     pub(crate) async fn try_other_destinations(&self, message: &Arc<Message>, mut unserved: UnservedGroup) -> bool {
-        while unserved.tried.iter().filter(|home| !matches!(home, Destination::Inboxes(_))).count() < NODE_ATTEMPTS_MAX
-            && let Some(home) = self.peers.choose_next_destination(&unserved)
+        while unserved.tried.iter().filter(|destination| !matches!(destination, Destination::Inboxes(_))).count()
+            < NODE_ATTEMPTS_MAX
+            && let Some(destination) = self.peers.choose_next_destination(&unserved)
         {
-            if self.offer(message, &unserved, home, 0).await {
+            if self.offer(message, &unserved, destination, 0).await {
                 return true;
             }
-            unserved.tried.insert(home);
+            unserved.tried.insert(destination);
         }
         false
     }
 
-    /// Returns true if a member at `home` accepted the message. Peers and inbox groups deduplicate it by `id`.
-    async fn offer(&self, message: &Arc<Message>, unserved: &UnservedGroup, home: Destination, id: u64) -> bool {
+    /// Returns true if a member at `destination` accepted the message. Peers and inbox groups deduplicate it by `id`.
+    async fn offer(&self, message: &Arc<Message>, unserved: &UnservedGroup, destination: Destination, id: u64) -> bool {
         // Retries skip backpressure: they are rare, and the first attempt already applied it.
-        let mut slow = Backpressure::default();
+        let mut backpressure = Backpressure::default();
         let UnservedGroup { group, client_hash, .. } = unserved;
-        match home {
+        match destination {
             Destination::Local => {
-                self.delivery.enqueue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow)
+                self.delivery.enqueue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut backpressure)
             }
             Destination::Inboxes(inboxes) => {
                 self.inboxes.offer_to_members(inboxes, message, group, MemberChoice::RoundRobin, id).await == Some(true)
             }
             Destination::Peer(node) => {
-                let part =
+                let recipients =
                     NodeDelivery { groups: vec![group.clone()], client_hash: *client_hash, id, ..NodeDelivery::none() };
-                let spread = FanOut {
+                let fan_out = FanOut {
                     local: NodeDelivery::none(),
-                    peers: vec![(node, part)],
+                    peers: vec![(node, recipients)],
                     inboxes: Vec::new(),
                     routes_version: None,
                 };
-                self.peers.clone().publish(message.clone(), spread).await.acks.await.unserved.is_empty()
+                let queued = self.peers.clone().publish(message.clone(), fan_out).await;
+                queued.acks.await.unserved.is_empty()
             }
         }
     }
@@ -170,7 +175,8 @@ impl SharedDispatcher {
     pub(crate) fn redeliver_orphans(&self, orphans: Vec<Delivery>) {
         let now = self.lease.now();
         for orphan in orphans {
-            if let Some(group) = orphan.group.filter(|_| orphan.qos != QoS::AtMostOnce)
+            if let Some(group) = orphan.group
+                && orphan.qos != QoS::AtMostOnce
                 && !self.delivery.enqueue_for_member(&orphan.message, (&group, 0), 0, now, &mut Backpressure::default())
             {
                 self.enqueue_orphan(&orphan.message, unserved_locally(group, 0));
@@ -210,11 +216,11 @@ impl SharedDispatcher {
                     let Some(Orphan { message, mut unserved, preferred, guard }) = orphan else { return };
                     let this = self.clone();
                     in_flight.spawn(async move {
-                        if let Some((home, id)) = preferred {
-                            if this.offer(&message, &unserved, home, id).await {
+                        if let Some((destination, id)) = preferred {
+                            if this.offer(&message, &unserved, destination, id).await {
                                 return;
                             }
-                            unserved.tried.insert(home);
+                            unserved.tried.insert(destination);
                         }
                         this.redispatch(&message, unserved).await;
                         drop(guard);

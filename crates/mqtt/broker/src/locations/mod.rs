@@ -88,7 +88,9 @@ impl Locator {
 
     /// Removes the destinations that do not have the client. Returns false if that needs a lookup.
     pub(crate) fn try_narrow(&self, incarnation: Incarnation, found: &mut PatternMatch) -> bool {
-        self.known_location(incarnation, found).map(|location| narrow(found, location)).is_some()
+        let Some(location) = self.known_location(incarnation, found) else { return false };
+        narrow(found, location);
+        true
     }
 
     /// Starts the lookups that a message with this topic and QoS needs.
@@ -117,18 +119,26 @@ impl Locator {
         Some(queue.submit(client_id.clone())?.finish().await?.1)
     }
 
-    /// Only `incarnation` counts, because other nodes stop notifying an incarnation once it is fenced.
+    /// Returns the client's location if it is known without a lookup. Only knowledge from `incarnation` counts, because
+    /// other nodes stop notifying an incarnation once it is fenced.
     fn known_location(&self, incarnation: Incarnation, found: &PatternMatch) -> Option<Location> {
-        self.cache.get(&found.client_id, incarnation).or_else(|| {
-            let connection = self.registry.connection_of(&found.client_id)?;
-            let session = &connection.session;
-            let age_ms = connection.now().since(connection.claimed_at?);
-            let is_recent = age_ms < REVOCATION_LISTED_MS || Mutant::OldConnectionTrusted.is_on();
-            // A persistent session in memory, which tracks no revocations, gets an inbox with its next connection.
-            let may_have_inbox = session.has_inbox() || !session.revocations.are_known();
-            (is_recent && connection.incarnation == incarnation && connection.needs_release())
-                .then_some(Location { node: None, may_have_inbox })
-        })
+        if let Some(cached) = self.cache.get(&found.client_id, incarnation) {
+            return Some(cached);
+        }
+
+        // A connection on this node proves the location only while its claim is recent.
+        let connection = self.registry.connection_of(&found.client_id)?;
+        let session = &connection.session;
+        let age_ms = connection.now().since(connection.claimed_at?);
+        let is_recent = age_ms < REVOCATION_LISTED_MS || Mutant::OldConnectionTrusted.is_on();
+
+        // A persistent session in memory, which tracks no revocations, gets an inbox with its next connection.
+        let may_have_inbox = session.has_inbox() || !session.revocations.are_known();
+        if is_recent && connection.incarnation == incarnation && connection.needs_release() {
+            Some(Location { node: None, may_have_inbox })
+        } else {
+            None
+        }
     }
 }
 

@@ -38,41 +38,51 @@ impl QueueCheck {
     /// `None` if an inbox group does not respond.
     pub(super) async fn is_any_full(&self, publisher: &ClientId, message: &Arc<Message>) -> Option<bool> {
         let bytes = counted_bytes(message);
+
+        // Check this node's clean sessions.
         let matching = |fields: &MessageFields<'_>| {
             if_complete(fields, self.subscriptions.matching_sessions(message, fields, None, &NodeDelivery::plain()))
         };
-        let mut here = self.evaluator.run(message, Some(publisher), matching).await.sessions;
-        here.retain(|wanted| wanted.qos > QoS::AtMostOnce && !wanted.session.has_inbox());
-        if here.iter().any(|wanted| {
-            wanted.session.is_full(bytes as usize, self.session_limits.memory_queue(&wanted.session.username).max())
+        let mut local = self.evaluator.run(message, Some(publisher), matching).await.sessions;
+        local.retain(|matched| matched.qos > QoS::AtMostOnce && !matched.session.has_inbox());
+        if local.iter().any(|matched| {
+            matched.session.is_full(bytes as usize, self.session_limits.memory_queue(&matched.session.username).max())
         }) {
             return Some(true);
         }
+
+        // Check the inboxes. Their routes must be known first.
         let Some(log) = self.inboxes.log() else {
             return Some(false);
         };
-        if let Some(routes_known) = self.peers.inbox_routes_pending() {
-            routes_known.await.then_some(())?;
+        if let Some(routes_known) = self.peers.inbox_routes_pending()
+            && !routes_known.await
+        {
+            return None;
         }
+
         // Each check is a list of queues, at least one of which must have space.
         let mut checks: Vec<Vec<(InboxGroup, FillTarget)>> = Vec::new();
         if let Some(client_id) = target_client(&message.topic).and_then(|id| ClientId::new(id).ok()) {
             checks.push(vec![(log.group_of(&client_id), FillTarget::Client(client_id))]);
         }
+
         // Use `plan_event_fan_out` because it does not advance the round robin of shared subscriptions.
         let plan = |fields: &MessageFields<'_>| {
             if_complete(fields, self.peers.plan_event_fan_out(&message.topic, publisher, fields))
         };
-        for (group, to) in self.evaluator.run(message, Some(publisher), plan).await.inboxes {
-            if to.plain {
-                let target = match to.conditions.is_empty() {
-                    true => FillTarget::Topic(message.topic.clone()),
-                    false => FillTarget::TopicWithConditions(message.topic.clone(), to.conditions),
+        for (group, recipients) in self.evaluator.run(message, Some(publisher), plan).await.inboxes {
+            if recipients.plain {
+                let target = if recipients.conditions.is_empty() {
+                    FillTarget::Topic(message.topic.clone())
+                } else {
+                    FillTarget::TopicWithConditions(message.topic.clone(), recipients.conditions)
                 };
                 checks.push(vec![(group, target)]);
             }
-            checks.extend(to.shared.iter().filter_map(|filter| self.member_queues(filter)));
+            checks.extend(recipients.shared.iter().filter_map(|filter| self.member_queues(filter)));
         }
+
         let all_are_full = async |queues: Vec<(InboxGroup, FillTarget)>| {
             for (group, target) in queues {
                 if !is_full(log.as_ref(), group, FillQuery { target, bytes }).await? {
@@ -88,12 +98,12 @@ impl QueueCheck {
     /// Returns the inbox queues of a shared subscription's members. Returns `None` if a member has no inbox, because
     /// that member's free space cannot be checked before delivery.
     fn member_queues(&self, filter: &Arc<str>) -> Option<Vec<(InboxGroup, FillTarget)>> {
-        let queue = |(home, _)| match home {
+        let queue = |(destination, _)| match destination {
             Destination::Inboxes(group) => Some((group, FillTarget::Shared(filter.clone()))),
             Destination::Local | Destination::Peer(_) => None,
         };
         let queues: Vec<_> = self.peers.member_destinations(filter).into_iter().map(queue).collect::<Option<_>>()?;
-        (!queues.is_empty()).then_some(queues)
+        if queues.is_empty() { None } else { Some(queues) }
     }
 }
 
@@ -104,5 +114,7 @@ async fn is_full(log: &dyn InboxLog, group: InboxGroup, query: FillQuery) -> Opt
     if log.query_local(group, &query) == Some(InboxQueryResponse::Fill(FillLevel::Low)) {
         return Some(false);
     }
-    Some(log.query(group, query).await.ok()?.1 == InboxQueryResponse::Fill(FillLevel::Full))
+
+    let (_, response) = log.query(group, query).await.ok()?;
+    Some(response == InboxQueryResponse::Fill(FillLevel::Full))
 }

@@ -35,7 +35,10 @@ pub(crate) type TargetGroups = Vec<(InboxGroup, Recipients)>;
 
 /// Removes one group from the targets, and returns its recipients.
 pub(super) fn take_recipients(targets: &mut TargetGroups, of: InboxGroup) -> Recipients {
-    targets.iter().position(|(group, _)| *group == of).map(|own| targets.remove(own).1).unwrap_or_default()
+    match targets.iter().position(|(group, _)| *group == of) {
+        Some(index) => targets.remove(index).1,
+        None => Recipients::default(),
+    }
 }
 
 /// Commits published messages to the inbox groups.
@@ -66,17 +69,20 @@ impl InboxWriter {
         from: &O,
         message: &Arc<Message>,
         id: u64,
-        wanting: TargetGroups,
+        groups: TargetGroups,
     ) -> impl Future<Output = DeliveryResult> + Send + use<O> {
         let (incarnation, client_hash, is_source) = (from.incarnation(), from.client_hash(), from.is_source());
         let propose = |(group, to)| {
             let publish = Publish { message: message.clone(), publisher: from.connection_id(), id, to };
             (group, self.inboxes.propose_publish(group, incarnation, publish))
         };
-        let proposals: SmallVec<[_; 1]> = wanting.into_iter().map(propose).collect();
-        let (this, message, began) = (self.clone(), message.clone(), batch::instant());
+        let proposals: SmallVec<[_; 1]> = groups.into_iter().map(propose).collect();
+        let (this, message, started_at) = (self.clone(), message.clone(), batch::instant());
+
         async move {
-            let (mut pressure, mut taken, mut matched) = (0, Ok(()), Err(UNMATCHED));
+            let mut pressure = 0;
+            let mut redispatched = Ok(());
+            let mut matched = Err(UNMATCHED);
             for (group, proposed) in proposals {
                 let queued = match proposed.await {
                     Some(Ok(Outcome::Queued(queued))) => queued,
@@ -85,23 +91,27 @@ impl InboxWriter {
                 };
                 matched = Ok(());
                 pressure = pressure.max(queued.pressure);
+
+                // If the group had no member for a shared subscription, offer the message to other members.
                 for shared in queued.unserved {
                     let unserved =
                         UnservedGroup { group: shared, tried: [Destination::Inboxes(group)].into(), client_hash };
-                    taken = taken.and(Box::pin(this.shared.redispatch_or_reject(&message, unserved)).await);
+                    redispatched =
+                        redispatched.and(Box::pin(this.shared.redispatch_or_reject(&message, unserved)).await);
                 }
             }
+
             if !is_source {
-                this.apply_backpressure(began, pressure).await;
+                this.apply_backpressure(started_at, pressure).await;
             }
-            taken?;
+            redispatched?;
             require_lease(message.qos, &*this.lease, incarnation).await.and(matched)
         }
     }
 
     /// Proposes a QoS 0 message without waiting for the commit. It is dropped for a group whose proposal queue is full.
-    pub(super) fn write_in_background(&self, from: &impl Origin, message: &Arc<Message>, wanting: TargetGroups) {
-        for (group, to) in wanting {
+    pub(super) fn write_in_background(&self, from: &impl Origin, message: &Arc<Message>, groups: TargetGroups) {
+        for (group, to) in groups {
             if self.inboxes.wait_for_capacity([group].into_iter()).is_some() {
                 self.metrics.record_dropped(DropReason::QueueFull);
                 continue;
@@ -112,59 +122,77 @@ impl InboxWriter {
     }
 
     /// Delays the acknowledgement to slow the publisher down before an inbox is full.
-    async fn apply_backpressure(&self, began: Instant, pressure: u32) {
+    async fn apply_backpressure(&self, started_at: Instant, pressure: u32) {
         if pressure > 0 {
             self.metrics.acknowledgements_delayed.increment(1);
-            Box::pin(sleep_until(began + delay_for_pressure(pressure))).await;
+            Box::pin(sleep_until(started_at + delay_for_pressure(pressure))).await;
         }
     }
 
     /// Commits a QoS 2 message with its packet identifier. The sessions without an inbox must receive the message
     /// first, because it is never dispatched again after the commit.
+    #[allow(clippy::too_many_arguments)]
     pub(super) fn commit_qos_2(
         self: &Arc<Self>,
-        (from, packet_id): (Arc<Connection>, NonZeroU16),
-        (message, id): (Arc<Message>, u64),
+        receipt: (Arc<Connection>, NonZeroU16),
+        message: Arc<Message>,
+        id: u64,
         mut other_groups: TargetGroups,
         exports: Option<&PlannedExports>,
         direct: PublishProgress,
         pending: Option<PendingWrite>,
     ) -> PublishProgress {
+        let (from, packet_id) = receipt;
         let Some(link) = from.session.inbox.as_deref() else { return direct };
-        let publish = (!other_groups.is_empty()).then(|| {
+
+        // The operation carries the message only if some inbox wants it. Otherwise it records just the packet identifier.
+        let publish = if other_groups.is_empty() {
+            None
+        } else {
             let to = take_recipients(&mut other_groups, link.group.id);
-            Publish { message: message.clone(), publisher: Some((from.client_id.clone(), from.epoch)), id, to }
-        });
+            Some(Publish { message: message.clone(), publisher: Some((from.client_id.clone(), from.epoch)), id, to })
+        };
+
+        // The other groups get the message after the PUBREC, so no outcome reports their backpressure. Choose those
+        // that are queried for it.
         let now = self.lease.now();
-        let others_here = other_groups.iter().filter_map(|(group, _)| self.inboxes.groups.get(group));
+        let local_groups = other_groups.iter().filter_map(|(group, _)| self.inboxes.groups.get(group));
         let probed: Vec<_> =
-            others_here.filter(|other| other.probe.should_probe(message.payload.len(), now)).cloned().collect();
+            local_groups.filter(|other| other.probe.should_probe(message.payload.len(), now)).cloned().collect();
+
         let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, other_groups };
         let split = exports.and_then(|planned| self.exporter.split_for_receipts(planned, accept.bytes()));
-        // Records that cannot be atomic with the packet identifier are stored before it.
+
+        // Records for sinks whose spool is in another group, or that are too large, cannot be committed atomically with
+        // the packet identifier. They are stored first, with a receipt that keeps a resent message from storing them again.
         let (direct, receipts) = match &split {
             Some((_, others)) => {
-                others.iter().for_each(|part| self.exporter.charge(part));
+                others.iter().for_each(|records| self.exporter.charge(records));
                 let (log, client_id) = (link.group.log.clone(), from.client_id.clone());
                 let receipts = Receipts { log, client_id, epoch: from.epoch, incarnation: from.incarnation };
-                let groups: Vec<_> = others.iter().map(|part| part.group).collect();
+                let groups: Vec<_> = others.iter().map(|records| records.group).collect();
+
                 // A client that gave up an equal message has left its receipt, which must not suppress this new one.
                 // A group applies both operations in order, so the second outcome covers the first.
                 if !from.session.has_dup_flag(packet_id) {
                     drop(receipts.release(&groups, &[packet_id]));
                 }
                 let stored = receipts.store(others, packet_id, fingerprint(link.session, &message));
-                let stored = async move { stored.await.then_some(()).ok_or(PublishOutcome::Failed) };
+                let stored = async move { if stored.await { Ok(()) } else { Err(PublishOutcome::Failed) } };
                 (direct.also_wait_for(stored), Some((receipts, groups)))
             }
             None => (direct, None),
         };
+
+        // The remaining records join the operation.
         let accept = match split.as_ref().map(|(own, _)| own).or(exports) {
             Some(planned) if planned.fits_with(accept.bytes()) => self.exporter.operation(planned, None, Some(accept)),
             // If the message alone fills the proposal, all its records were stored above.
             _ => accept,
         };
         let mut proposed = self.propose_in_order(link, accept, direct, pending);
+
+        // The receipts are released once the client will not resend the message.
         if let Some((receipts, groups)) = receipts {
             // Runs as a task, because a connection polls only its oldest publish.
             let task = self.publish_tasks.spawn(async move {
@@ -178,18 +206,21 @@ impl InboxWriter {
             });
             proposed = Box::pin(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) });
         }
-        let (this, began) = (self.clone(), Instant::now());
+
+        let (this, started_at) = (self.clone(), Instant::now());
         let deliveries = Box::pin(async move {
             let outcome = proposed.await;
             if let Ok(Outcome::Queued(queued)) = &outcome {
                 let mut pressure = queued.pressure;
                 for other in probed {
-                    let asked = other.probe.query_pressure(&*other.link.log, other.link.id, &message.topic, began, now);
-                    pressure = pressure.max(Box::pin(asked).await);
+                    let query =
+                        other.probe.query_pressure(&*other.link.log, other.link.id, &message.topic, started_at, now);
+                    pressure = pressure.max(Box::pin(query).await);
                 }
-                this.apply_backpressure(began, pressure).await;
+                this.apply_backpressure(started_at, pressure).await;
                 return Ok(());
             }
+
             match outcome {
                 // The message was never proposed, so it is safe to reject it.
                 Err(rejected @ PublishOutcome::QueueFull { .. }) => return Err(rejected),
@@ -212,18 +243,20 @@ impl InboxWriter {
         direct: PublishProgress,
         pending: Option<PendingWrite>,
     ) -> BoxFuture<'static, Result<Outcome, PublishOutcome>> {
-        let mut accepting = link.qos_2_proposed.lock();
-        let earlier = accepting.take().filter(|earlier| !earlier.is_cancelled());
+        let mut last_proposal = link.qos_2_proposed.lock();
+        let earlier = last_proposal.take().filter(|earlier| !earlier.is_cancelled());
         if earlier.is_none() && matches!(direct, PublishProgress::Complete(PublishOutcome::Accepted { .. })) {
             let proposed = link.propose(accept);
             return Box::pin(async move { proposed.await.or(Err(PublishOutcome::Failed)) });
         }
-        let turn = accepting.insert(CancellationToken::new()).clone().drop_guard();
+
+        // The next message waits until this guard is dropped, which happens right after the proposal.
+        let turn = last_proposal.insert(CancellationToken::new()).clone().drop_guard();
         let (group, incarnation) = (link.group.clone(), link.incarnation);
         let task = self.publish_tasks.spawn(async move {
-            let verdict = direct.outcome().await;
+            let outcome = direct.outcome().await;
             OptionFuture::from(earlier.map(CancellationToken::cancelled_owned)).await;
-            let PublishOutcome::Accepted { .. } = verdict else { return Err(verdict) };
+            let PublishOutcome::Accepted { .. } = outcome else { return Err(outcome) };
             let proposed = group.log.propose(group.id, incarnation, accept);
             drop((turn, pending));
             proposed.await.or(Err(PublishOutcome::Failed))

@@ -48,24 +48,24 @@ impl PointToPoint {
     }
 
     /// Sends the message to the client's connection. A client that is offline or disconnecting receives nothing. A
-    /// congested client on this node is recorded in `slow`.
+    /// congested client on this node is recorded in `backpressure`.
     pub(super) async fn send_to_client(
         &self,
         client: &str,
         message: &Arc<Message>,
         id: Option<u64>,
         will_guard: Option<Arc<dyn WillGuard>>,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) -> PublishOutcome {
-        self.count(self.try_send(client, message, id, will_guard, slow).await)
+        self.count(self.try_send(client, message, id, will_guard, backpressure).await)
     }
 
     /// Like [`Self::send_to_client`], but retries a QoS 1 or 2 will, which has no publisher to do that.
     pub(crate) async fn send_will(&self, client: &str, will: &Arc<Message>, id: u64) -> PublishOutcome {
-        let (id, mut slow) = (is_will_id(id).then_some(id), Backpressure::default());
+        let (id, mut backpressure) = (is_will_id(id).then_some(id), Backpressure::default());
         let deadline = Instant::now() + WILL_TIMEOUT;
         loop {
-            let outcome = self.try_send(client, will, id, None, &mut slow).await;
+            let outcome = self.try_send(client, will, id, None, &mut backpressure).await;
             let has_failed = matches!(outcome, PublishOutcome::Failed | PublishOutcome::Unavailable { .. });
             let is_overdue = Instant::now() >= deadline && remaining_after_pause(&*self.lease, WILL_TIMEOUT).is_none();
             if !has_failed || will.qos == QoS::AtMostOnce || is_overdue {
@@ -88,19 +88,28 @@ impl PointToPoint {
         message: &Arc<Message>,
         id: Option<u64>,
         will_guard: Option<Arc<dyn WillGuard>>,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) -> PublishOutcome {
         let Ok(client_id) = ClientId::new(client) else { return PublishOutcome::NoReceiver };
         let Ok(status) = self.store.status(client_id.clone()).await else { return UNREACHABLE };
-        let (true, Some(epoch)) = (status.online, status.epoch) else { return PublishOutcome::NoReceiver };
-        let here = self.connection_of_epoch(&client_id, epoch);
-        if let Some(connection) = here.filter(|connection| self.queue_once(connection, message, id, slow)) {
+        if !status.online {
+            return PublishOutcome::NoReceiver;
+        }
+        let Some(epoch) = status.epoch else { return PublishOutcome::NoReceiver };
+
+        // The client may be connected to this node.
+        let local = self.connection_of_epoch(&client_id, epoch);
+        if let Some(connection) = local
+            && self.queue_once(&connection, message, id, backpressure)
+        {
             return if wait_for_commit(&connection, message).await {
                 PublishOutcome::Accepted { matched: true }
             } else {
                 PublishOutcome::Failed
             };
         }
+
+        // Otherwise the message goes to the client's node, once that node has delivered the publisher's previous will.
         let (Some(node), Some(owners)) = (status.node, self.owners.as_ref()) else { return PublishOutcome::NoReceiver };
         if let Some(guard) = will_guard {
             // The status has the node's name, but the guard needs its id.
@@ -114,6 +123,7 @@ impl PointToPoint {
                 return UNREACHABLE;
             }
         }
+
         match owners.deliver_to_owner(&node, &client_id, epoch, message.clone(), id).await {
             Ok(true) => PublishOutcome::Accepted { matched: true },
             Ok(false) => PublishOutcome::NoReceiver,
@@ -122,9 +132,11 @@ impl PointToPoint {
                 if !matches!(error, CallError::Unknown(_)) {
                     return UNREACHABLE;
                 }
+
+                // The message may or may not have arrived. A retry is useful only if the connection still exists.
                 match self.store.status(client_id).await {
                     // The target connection ended in the meantime.
-                    Ok(now) if (now.online, now.epoch) != (true, Some(epoch)) => PublishOutcome::NoReceiver,
+                    Ok(current) if !current.online || current.epoch != Some(epoch) => PublishOutcome::NoReceiver,
                     Ok(_) | Err(_) => PublishOutcome::Failed,
                 }
             }
@@ -145,48 +157,52 @@ impl PointToPoint {
             && wait_for_commit(&connection, message).await
     }
 
+    /// Queues the message unless its `number` was already seen. Each kind of number has its own record of recent
+    /// deliveries.
     fn queue_once(
         &self,
         connection: &Connection,
         message: &Arc<Message>,
         number: Option<u64>,
-        slow: &mut Backpressure,
+        backpressure: &mut Backpressure,
     ) -> bool {
-        let mut take = || self.queue_to(connection, message, slow);
-        let Some(number) = number else { return take() };
+        let mut enqueue = || self.queue_to(connection, message, backpressure);
+        let Some(number) = number else { return enqueue() };
         if is_republished_id(number) {
             return self
                 .delivery
                 .republished
                 .lock()
-                .deliver_once((number, Receiver::Connection(connection.epoch)), take);
+                .deliver_once((number, Receiver::Connection(connection.epoch)), enqueue);
         }
         if is_will_id(number) {
-            return self.delivery.recent_wills.lock().deliver_once((number, &connection.client_id), take);
+            return self.delivery.recent_wills.lock().deliver_once((number, &connection.client_id), enqueue);
         }
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
-        connection.recent_message_ids.lock().get_or_insert_default().deliver_once(number, take)
+        connection.recent_message_ids.lock().get_or_insert_default().deliver_once(number, enqueue)
     }
 
     fn connection_of_epoch(&self, client_id: &ClientId, epoch: Epoch) -> Option<Arc<Connection>> {
         self.registry.connection_of(client_id).filter(|connection| connection.epoch == epoch)
     }
 
-    fn queue_to(&self, connection: &Connection, message: &Arc<Message>, slow: &mut Backpressure) -> bool {
+    fn queue_to(&self, connection: &Connection, message: &Arc<Message>, backpressure: &mut Backpressure) -> bool {
         let now = self.lease.now();
         self.delivery.charge_and_enqueue(
             &connection.session,
             Delivery::new(message.clone(), message.qos, now),
             now,
-            slow,
+            backpressure,
         )
     }
 }
 
 /// Waits for the commit if the message went to the connection's inbox. Returns false if the commit failed.
 async fn wait_for_commit(connection: &Connection, message: &Message) -> bool {
-    match connection.session.reads_from_inbox(message.qos).then(|| connection.wait_committed()).flatten() {
-        Some(committed) => committed.await,
-        None => true,
+    if !connection.session.reads_from_inbox(message.qos) {
+        return true;
     }
+
+    let Some(committed) = connection.wait_committed() else { return true };
+    committed.await
 }

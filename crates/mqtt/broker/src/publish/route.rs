@@ -269,14 +269,7 @@ impl Publisher {
             let message = message.clone();
             let exports = from.exports().cloned();
             return direct.after_dispatch(move |direct| {
-                this.inbox_writer.commit_qos_2(
-                    qos_2_receipt,
-                    (message, id),
-                    groups,
-                    exports.as_deref(),
-                    direct,
-                    pending,
-                )
+                this.inbox_writer.commit_qos_2(qos_2_receipt, message, id, groups, exports.as_deref(), direct, pending)
             });
         }
 

@@ -207,7 +207,7 @@ impl Retained {
     }
 
     /// Removes the oldest session from the list of those that hold back newly published messages, and releases the
-    /// messages if they were held for at least `longest`.
+    /// messages if they were held for at least `held_min`.
     fn release_oldest_session(&self, scheduler: &mut Scheduler, held_min: Duration) {
         if let Some((_, connection)) = scheduler.held_back.pop_front() {
             self.release_overdue(&connection, held_min);

@@ -135,9 +135,9 @@ impl Retained {
     }
 
     pub(crate) fn record_failure(&self, error: RetainError) -> PublishOutcome {
-        let (reason, verdict) = classify_error(error);
+        let (reason, outcome) = classify_error(error);
         self.metrics.record_dropped(reason);
-        verdict
+        outcome
     }
 
     /// Stores a retained message without waiting for the commit. Returns false if it was not queued.
@@ -184,9 +184,10 @@ impl Retained {
         mut filters: Vec<RequestedSubscription>,
     ) {
         if let Some(modifiers) = Modifiers::of(&connection.account, &connection.client_id, connection.source) {
-            filters = filters.iter().flat_map(|one| modifiers.rewrite_subscription(one)).collect();
-            filters.retain(|one| {
-                split_shared(&one.filter).is_none() && self.subscriptions.contains(&connection.session, &one.filter)
+            filters = filters.iter().flat_map(|subscription| modifiers.rewrite_subscription(subscription)).collect();
+            filters.retain(|subscription| {
+                split_shared(&subscription.filter).is_none()
+                    && self.subscriptions.contains(&connection.session, &subscription.filter)
             });
         }
         for RequestedSubscription { filter, qos, .. } in filters {
@@ -203,13 +204,19 @@ impl Retained {
     ) {
         let condition = self.subscriptions.condition_of(&connection.session, &filter);
         self.system_topics.send_matching(connection, &filter, condition.as_ref(), subscription_id);
-        // A SUBSCRIBE begins no copy if it has already found that no message matches.
-        let link = connection.session.inbox.as_ref().filter(|_| qos > QoS::AtMostOnce);
-        if link.is_none_or(|link| link.retained_copies.lock().contains_key(&filter)) {
+
+        // For an inbox, the SUBSCRIBE has already begun the copy, unless it found that no stored message matches.
+        let may_have_match = match &connection.session.inbox {
+            Some(link) if qos > QoS::AtMostOnce => link.retained_copies.lock().contains_key(&filter),
+            _ => true,
+        };
+        if may_have_match {
             self.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
         }
     }
 
+    /// Passes a subscription's request to the scheduler, and holds back the session's live messages until it is served.
+    /// If too many requests wait, it is dropped and counted.
     pub(crate) fn enqueue_request(
         &self,
         connection: &Arc<Connection>,
@@ -224,11 +231,14 @@ impl Retained {
         self.add_hold(connection);
         let permit = self.permits.clone().try_acquire_owned().ok();
         let now = self.lease.now();
-        let request = permit
-            .map(|permit| RetainedRequest::new(connection.clone(), permit, filter, qos, subscription_id, from, now));
-        if request.is_none_or(|request| {
-            self.command_sender.try_send(SchedulerCommand::RetainedRequest(Box::new(request))).is_err()
-        }) {
+        let is_queued = match permit {
+            Some(permit) => {
+                let request = RetainedRequest::new(connection.clone(), permit, filter, qos, subscription_id, from, now);
+                self.command_sender.try_send(SchedulerCommand::RetainedRequest(Box::new(request))).is_ok()
+            }
+            None => false,
+        };
+        if !is_queued {
             self.metrics.record_dropped(DropReason::RetainedUnavailable);
             self.release_live_messages(connection);
         }
@@ -258,10 +268,10 @@ impl Retained {
         self.record_held_back_drops(connection, dropped);
     }
 
-    /// Releases the session's live messages if they were held back for at least `longest`.
-    fn release_overdue(&self, connection: &Connection, longest: Duration) {
+    /// Releases the session's live messages if they were held back for at least `held_min`.
+    fn release_overdue(&self, connection: &Connection, held_min: Duration) {
         let limits = self.session_limits.memory_queue(&connection.session.username).max();
-        let dropped = connection.session.release_overdue_holds(longest, limits, self.lease.now());
+        let dropped = connection.session.release_overdue_holds(held_min, limits, self.lease.now());
         self.record_held_back_drops(connection, dropped);
     }
 

@@ -91,7 +91,7 @@ impl ShareCleanup {
             member_limit: MEMBER_PAGE_SIZE,
         };
         let (_, InboxQueryResponse::Filters(found)) = log.query(group, query).await.ok()? else { return None };
-        let Some(found) = found.into_iter().find(|one| one.filter == filter) else { return Some(()) };
+        let Some(found) = found.into_iter().find(|entry| entry.filter == filter) else { return Some(()) };
         for member in found.members {
             if !self.delete_if_user_deleted(&member.client_id).await? {
                 return Some(());
@@ -116,9 +116,9 @@ impl ShareCleanup {
     /// parked messages.
     async fn wait_for_parked_messages(&self, log: &dyn InboxLog, filter: &Arc<str>) {
         let groups = log.groups();
-        let parked = || join_all(groups.iter().map(|&group| retry(move || has_parked(log, group, filter))));
-        let first = parked().await;
-        if first.iter().all(|(_, has_parked)| !has_parked) {
+        let query_parked = || join_all(groups.iter().map(|&group| retry(move || has_parked(log, group, filter))));
+        let first_results = query_parked().await;
+        if first_results.iter().all(|(_, has_parked)| !has_parked) {
             return;
         }
         // A suspended member has no route, but the subscription has not ended.
@@ -127,19 +127,21 @@ impl ShareCleanup {
         if responses.iter().any(|response| matches!(response, Ok((_, InboxQueryResponse::HasMembers(true))))) {
             return;
         }
-        let dropped = retry(|| async { parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
-        let owned = async {
+
+        // The wait ends when the leaders have dropped the messages, or when a member has joined that will get them.
+        let dropped = retry(|| async { query_parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
+        let has_member = async {
             // Wait for current routes first, because older ones may still list the member that left.
-            let board = self.subscriptions.route_announcer();
-            let known = |(&group, &(index, _)): (&InboxGroup, &(LogIndex, bool))| {
-                OptionFuture::from(board.as_ref().map(|board| board.wait_for_inbox_routes(group, index)))
+            let announcer = self.subscriptions.route_announcer();
+            let routes_known = |(&group, &(index, _)): (&InboxGroup, &(LogIndex, bool))| {
+                OptionFuture::from(announcer.as_ref().map(|announcer| announcer.wait_for_inbox_routes(group, index)))
             };
-            join_all(groups.iter().zip(&first).map(known)).await;
+            join_all(groups.iter().zip(&first_results).map(routes_known)).await;
             retry(|| async { (!self.peers.member_destinations(filter).is_empty()).then_some(()) }).await;
         };
         tokio::select! {
             () = dropped => {}
-            () = owned => {}
+            () = has_member => {}
         }
     }
 }

@@ -79,11 +79,11 @@ pub(crate) fn merge_by_session(matches: &mut MatchedSessions) {
     if matches.len() < 2 {
         return;
     }
-    matches.sort_by_key(|one| one.session.number);
-    matches.dedup_by(|one, kept| {
-        let is_same = one.session.number == kept.session.number;
+    matches.sort_by_key(|matched| matched.session.number);
+    matches.dedup_by(|matched, kept| {
+        let is_same = matched.session.number == kept.session.number;
         if is_same {
-            kept.merge(one);
+            kept.merge(matched);
         }
         is_same
     });
@@ -109,7 +109,7 @@ impl MatchedSession {
 }
 
 impl Subscriptions {
-    /// Returns the sessions that match the message, limited to the recipients in `part`. For a client event, the member
+    /// Returns the sessions that match the message, limited to the recipients in `recipients`. For a client event, the member
     /// of a shared subscription is chosen by that client's id.
     ///
     /// Conditions are evaluated without the table's lock, because parsing a large payload takes long. Those of shared
@@ -119,62 +119,79 @@ impl Subscriptions {
         message: &Message,
         check: &dyn ConditionCheck,
         from: Option<&ClientSession>,
-        part: &NodeDelivery,
+        recipients: &NodeDelivery,
     ) -> Matches {
         let mut inner = self.inner.read();
         let filters = matching_filters(&inner, &message.topic);
-        let (mut wanted, mut conditional, mut matched) = (MatchedSessions::new(), Vec::new(), false);
-        if part.plain {
+
+        // Collect the non-shared subscriptions. Those with a condition are decided below.
+        let (mut sessions, mut conditional, mut matched) = (MatchedSessions::new(), Vec::new(), false);
+        if recipients.plain {
             inner.table.for_each_subscriber(&filters.plain, |subscriber, options| {
-                let own = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
-                let is_pending = options.inbox_switch == InboxSwitch::Adding && message.qos > QoS::AtMostOnce;
-                if own || is_pending {
+                let is_own_message = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
+                let awaits_inbox = options.inbox_switch == InboxSwitch::Adding && message.qos > QoS::AtMostOnce;
+                if is_own_message || awaits_inbox {
                     matched = true;
                     return;
                 }
-                let one = MatchedSession::new(&subscriber.0, options, None);
+                let session = MatchedSession::new(&subscriber.0, options, None);
                 match &options.condition {
-                    None => wanted.push(one),
-                    Some(condition) => conditional.push((one, condition.clone())),
+                    None => sessions.push(session),
+                    Some(condition) => conditional.push((session, condition.clone())),
                 }
             });
         }
-        // The groups that `part` names have passed their conditions on the publisher's node.
+
+        // Collect the shared subscriptions. Those that `recipients` names have passed their conditions on the
+        // publisher's node.
         let (mut groups, mut conditional_groups) = (SmallVec::<[u64; 4]>::new(), Vec::new());
-        if !part.groups.is_empty() || part.except.is_some() {
+        if !recipients.groups.is_empty() || recipients.except.is_some() {
             inner.shared.for_each_subscriber(&filters.shared, |group, ()| {
-                let Some(name) = inner.groups.name(*group).filter(|name| part.includes_group(name)) else { return };
-                match inner.groups.condition(*group).filter(|_| !part.groups.contains(name)) {
-                    None => groups.push(*group),
-                    Some(condition) => conditional_groups.push((*group, condition.clone())),
+                let Some(name) = inner.groups.name(*group).filter(|name| recipients.includes_group(name)) else {
+                    return;
+                };
+                match inner.groups.condition(*group) {
+                    Some(condition) if !recipients.groups.contains(name) => {
+                        conditional_groups.push((*group, condition.clone()))
+                    }
+                    _ => groups.push(*group),
                 }
             });
         }
+
+        // Evaluate the conditions without the lock.
         let mut undecided = Vec::new();
         if !conditional.is_empty() || !conditional_groups.is_empty() {
             RwLockReadGuard::unlocked(&mut inner, || {
                 groups.extend(
-                    conditional_groups.iter().filter(|(_, one)| check.evaluate_now(one)).map(|(group, _)| *group),
+                    conditional_groups
+                        .iter()
+                        .filter(|(_, condition)| check.evaluate_now(condition))
+                        .map(|(group, _)| *group),
                 );
-                for (one, condition) in conditional {
+                for (session, condition) in conditional {
                     match check.try_evaluate(&condition) {
-                        Some(passes) => wanted.extend(passes.then_some(one)),
-                        None => undecided.push((one, condition)),
+                        Some(true) => sessions.push(session),
+                        Some(false) => {}
+                        None => undecided.push((session, condition)),
                     }
                 }
             });
         }
-        merge_by_session(&mut wanted);
-        let about = LazyCell::new(|| affinity_of(message));
+
+        // A session gets one copy for all its non-shared subscriptions. Each shared one then adds one member.
+        merge_by_session(&mut sessions);
+        let affinity = LazyCell::new(|| affinity_of(message));
         for &group in &groups {
             if let Some((session, options)) =
-                inner.groups.choose_by_affinity(group, message.qos, *about, part.client_hash)
+                inner.groups.choose_by_affinity(group, message.qos, *affinity, recipients.client_hash)
             {
-                wanted.push(MatchedSession::new(session, options, inner.groups.name(group).cloned()));
+                sessions.push(MatchedSession::new(session, options, inner.groups.name(group).cloned()));
             }
         }
-        matched |= !wanted.is_empty() || !undecided.is_empty();
-        Matches { sessions: wanted, undecided, matched }
+
+        matched |= !sessions.is_empty() || !undecided.is_empty();
+        Matches { sessions, undecided, matched }
     }
 
     /// Returns the sessions with a matching filter, including all members of shared subscriptions. Ignores conditions.
@@ -227,7 +244,9 @@ impl Subscriptions {
             conditions.extend(inner.groups.condition(*group).cloned())
         });
         drop(inner);
-        conditions.iter().for_each(|condition| _ = check.try_evaluate(condition));
+        for condition in &conditions {
+            let _ = check.try_evaluate(condition);
+        }
     }
 
     /// Returns the members that have an inbox, of all shared subscriptions that match the topic.

@@ -125,19 +125,22 @@ impl Subscriptions {
         mut filters: impl Iterator<Item = &'a str>,
     ) -> Option<RoutePropagation> {
         let announcer = self.routes.announcer.as_ref()?;
-        let is_acknowledged = |filter: &str| {
-            self.inner.read().options(session, filter).is_none_or(|options| {
-                split_shared(filter).is_none()
-                    && announcer.is_acknowledged(filter, folded_into(session, filter, options).as_ref())
-            })
+
+        // A non-shared route may already be known everywhere, through another session. A shared subscription changes its
+        // count of members, so it is always announced.
+        let is_acknowledged = |filter: &str| match self.inner.read().options(session, filter) {
+            None => true,
+            Some(_) if split_shared(filter).is_some() => false,
+            Some(options) => announcer.is_acknowledged(filter, folded_into(session, filter, options).as_ref()),
         };
-        let are_acknowledged = filters.all(is_acknowledged);
-        both(if are_acknowledged { None } else { announcer.announce() }, session.revocations.pending())
+        let announced = if filters.all(is_acknowledged) { None } else { announcer.announce() };
+
+        both(announced, session.revocations.pending())
     }
 
     /// Like [`Self::announce_filters`], for all subscriptions of the session.
     pub(crate) fn announce_session(&self, session: &Arc<ClientSession>) -> Option<RoutePropagation> {
-        self.announce_filters(session, self.export(session).iter().map(|one| one.filter.as_str()))
+        self.announce_filters(session, self.export(session).iter().map(|subscription| subscription.filter.as_str()))
     }
 
     pub(crate) fn route_announcer(&self) -> Option<Arc<dyn RouteAnnouncer>> {
@@ -172,42 +175,69 @@ impl Subscriptions {
         mut options: SubscriptionOptions,
     ) {
         if let Some((_, topics)) = split_shared(filter) {
-            options.broadcast_reason = Some(BroadcastReason::Shared);
-            self.has_shared_conditions.fetch_or(options.condition.is_some(), atomic::Ordering::SeqCst);
-            let previous = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
-            let key = share_key(filter, options.condition.as_ref().map(|condition| condition.id));
-            let is_same_route = previous.as_deref() == Some(&*key)
-                && inner.uses_inbox(session, filter) == Some(session.reads_from_inbox(options.matched_qos()));
-            let JoinOutcome { group, is_new_group } = inner.groups.join(session, &key, options);
-            if is_new_group {
-                inner.shared.add(group, topics, ());
-            }
-            if !is_same_route {
-                self.routes.announce_members(&inner.groups, &key);
-            }
-            // Another condition makes it another shared subscription.
-            if let Some(previous) = previous.as_ref().filter(|previous| ***previous != *key) {
-                self.leave_group(inner, session, previous);
-            }
+            self.join_group(inner, session, filter, topics, options);
             return;
         }
+
         let before = inner.options(session, filter).cloned();
         options.broadcast_reason = match &before {
             // A replaced subscription keeps its route, so that its messages are not interrupted (MQTT-3.8.4-4).
             Some(before) => before.broadcast_reason,
             None => self.routes.choose(&mut inner.patterns, session, filter, &options),
         };
+
+        // If the inbox gets the QoS 1 and 2 messages, this node needs a route only for QoS 0.
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
-        if let Some(link) = session.inbox.as_ref().filter(|_| !qos_0_only) {
+        if let Some(link) = &session.inbox
+            && !qos_0_only
+        {
             link.has_qos_0.store(true, atomic::Ordering::Relaxed);
         }
-        if before.as_ref().is_none_or(|before| session.reads_from_inbox(before.matched_qos()) != qos_0_only) {
+
+        // The new route is announced before the old one is withdrawn, so that there is no gap.
+        let is_same_route =
+            before.as_ref().is_some_and(|before| session.reads_from_inbox(before.matched_qos()) == qos_0_only);
+        if !is_same_route {
             self.routes.announce_added(session, filter, &options);
             if let Some(before) = &before {
                 self.routes.announce_removed(session, filter, before);
             }
         }
+
         inner.table.add(Subscriber(session.clone()), filter, options);
+    }
+
+    /// Makes the session a member of a shared subscription. `topics` is the filter without its `$share/{name}/` prefix.
+    fn join_group(
+        &self,
+        inner: &mut Inner,
+        session: &Arc<ClientSession>,
+        filter: &str,
+        topics: &str,
+        mut options: SubscriptionOptions,
+    ) {
+        options.broadcast_reason = Some(BroadcastReason::Shared);
+        self.has_shared_conditions.fetch_or(options.condition.is_some(), atomic::Ordering::SeqCst);
+
+        let previous = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
+        let key = share_key(filter, options.condition.as_ref().map(|condition| condition.id));
+        let is_same_route = previous.as_deref() == Some(&*key)
+            && inner.uses_inbox(session, filter) == Some(session.reads_from_inbox(options.matched_qos()));
+
+        let JoinOutcome { group, is_new_group } = inner.groups.join(session, &key, options);
+        if is_new_group {
+            inner.shared.add(group, topics, ());
+        }
+        if !is_same_route {
+            self.routes.announce_members(&inner.groups, &key);
+        }
+
+        // The condition is part of the key, so with another condition the session has changed groups.
+        if let Some(previous) = previous.as_deref()
+            && previous != &*key
+        {
+            self.leave_group(inner, session, previous);
+        }
     }
 
     /// Removes a subscription and announces the removal of its route.
@@ -242,7 +272,8 @@ impl Subscriptions {
     pub(crate) fn finish_switch_to_inbox(&self, session: &Arc<ClientSession>, filters: &[String]) {
         let mut inner = self.inner.write();
         for filter in filters {
-            let pending = inner.options(session, filter).filter(|one| one.inbox_switch != InboxSwitch::NotPending);
+            let pending =
+                inner.options(session, filter).filter(|options| options.inbox_switch != InboxSwitch::NotPending);
             if let Some(options) = pending.cloned() {
                 let options = SubscriptionOptions { inbox_switch: InboxSwitch::NotPending, ..options };
                 self.add_locked(&mut inner, session, filter, options);
@@ -304,29 +335,37 @@ impl Subscriptions {
         if !session.is_attached_to(connection.number) {
             return Err(AddSubscriptionError::NotAttached);
         }
+
         let was_suspended = inner.suspended.remove(session, filter).is_some();
         let previous = inner.options(session, filter);
-        let has = previous.is_some();
-        let is_new = !has && !was_suspended;
+        let exists = previous.is_some();
+        let is_new = !exists && !was_suspended;
+
+        // The limits apply only to a new subscription.
         if max.per_client > 0 && inner.count_of(session) >= max.per_client && is_new {
             return Err(AddSubscriptionError::LimitReached("client_filters"));
         }
         if inner.len() >= max.total && is_new {
             return Err(AddSubscriptionError::LimitReached("subscriptions"));
         }
+
+        // In a persistent session, the change may move messages between direct delivery and the inbox
+        // (`subscribe/path_change.rs`).
         let used_inbox = previous.map(|previous| session.reads_from_inbox(previous.matched_qos()));
         let uses_inbox = session.reads_from_inbox(options.qos);
         let changes_condition = previous.is_some_and(|previous| previous.condition != options.condition);
-        // A switch waits for every node. Without pattern routes, the SUBACK for a new route does so in any case.
+        // A switch waits for every node, so the exact test for an overlap pays only with pattern routes. Without them,
+        // the SUBACK for a new route waits for every node in any case.
         let overlaps = || {
             session.may_overlap_qos_0(filter)
                 && (!self.routes.scale_out.pattern_routes() || may_overlap_direct(&inner, session, filter))
         };
         let inbox_switch = match used_inbox {
             Some(false) if uses_inbox => InboxSwitch::Upgrading,
-            _ if uses_inbox && (!has || changes_condition) && overlaps() => InboxSwitch::Adding,
+            _ if uses_inbox && (!exists || changes_condition) && overlaps() => InboxSwitch::Adding,
             _ => InboxSwitch::NotPending,
         };
+
         let path = PathChange {
             into_inbox: inbox_switch != InboxSwitch::NotPending,
             out_of_inbox: used_inbox == Some(true) && !uses_inbox,
@@ -334,6 +373,7 @@ impl Subscriptions {
         let options = SubscriptionOptions { inbox_switch, ..options };
         self.add_locked(&mut inner, session, filter, options);
         drop(inner);
+
         if let Some(calls) = connection.calls.get() {
             connection.record_subscribed(filter);
             calls.changed.notify_waiters();
@@ -345,8 +385,11 @@ impl Subscriptions {
     pub(crate) fn remove(&self, connection: &Connection, filter: &str) -> Option<GrantedSubscription> {
         let mut inner = self.inner.write();
         // A connection whose session was taken over must not change the subscriptions.
-        let held = connection.session.is_attached_to(connection.number);
-        held.then(|| self.remove_locked(&mut inner, &connection.session, filter))?
+        if !connection.session.is_attached_to(connection.number) {
+            return None;
+        }
+
+        self.remove_locked(&mut inner, &connection.session, filter)
     }
 
     /// Returns all subscriptions of the session, including the suspended ones.
@@ -358,12 +401,17 @@ impl Subscriptions {
     pub(crate) fn states(&self, session: &Arc<ClientSession>) -> Vec<(Subscription, bool)> {
         let inner = self.inner.read();
         let subscriber = Subscriber(session.clone());
-        let own = inner.table.filters_of(&subscriber);
-        let own = own.filter_map(|filter| Some(inner.table.options_of(&subscriber, &filter)?.to_subscription(filter)));
+        let plain = inner.table.filters_of(&subscriber);
+        let plain =
+            plain.filter_map(|filter| Some(inner.table.options_of(&subscriber, &filter)?.to_subscription(filter)));
         let shared = inner.groups.options_of(session.number);
         let shared = shared.map(|(key, options)| options.to_subscription(split_share_key(key).0.into_owned()));
         let suspended = inner.suspended.of(session).map(|(filter, options)| options.to_subscription(filter.clone()));
-        own.chain(shared).map(|one| (one, false)).chain(suspended.map(|one| (one, true))).collect()
+        plain
+            .chain(shared)
+            .map(|subscription| (subscription, false))
+            .chain(suspended.map(|subscription| (subscription, true)))
+            .collect()
     }
 
     /// Adds the subscriptions that a session had on another node or in its inbox.
@@ -373,7 +421,10 @@ impl Subscriptions {
         subscriptions: Vec<Subscription>,
         is_suspended: impl Fn(&Subscription) -> bool,
     ) {
-        if let Some(routes) = self.routes.announcer.as_ref().filter(|_| self.routes.scale_out.any_node_may_filter()) {
+        // A route that is new on this node may match old wills. Count it, so that the node catches up with the feeds.
+        if let Some(routes) = &self.routes.announcer
+            && self.routes.scale_out.any_node_may_filter()
+        {
             let is_new = |Subscription { filter, .. }: &Subscription| {
                 !filter.starts_with('$')
                     && IdPattern::of(session.client_id.as_str(), filter).is_none()
@@ -383,12 +434,17 @@ impl Subscriptions {
                 self.route_imports.fetch_add(1, atomic::Ordering::SeqCst);
             }
         }
-        let options: Vec<_> = subscriptions.iter().map(|one| (self.options_for(one), is_suspended(one))).collect();
+
+        let options: Vec<_> = subscriptions
+            .iter()
+            .map(|subscription| (self.options_for(subscription), is_suspended(subscription)))
+            .collect();
         let mut inner = self.inner.write();
-        for (one, (options, is_suspended)) in subscriptions.into_iter().zip(options) {
-            match is_suspended {
-                true => inner.suspended.insert(session, one.filter, options),
-                false => self.add_locked(&mut inner, session, &one.filter, options),
+        for (subscription, (options, is_suspended)) in subscriptions.into_iter().zip(options) {
+            if is_suspended {
+                inner.suspended.insert(session, subscription.filter, options);
+            } else {
+                self.add_locked(&mut inner, session, &subscription.filter, options);
             }
         }
     }
@@ -439,8 +495,8 @@ impl Subscriptions {
     }
 
     /// Returns the members of one shared subscription, up to the given limit.
-    pub(crate) fn members_of(&self, whole: &str, max: usize) -> Vec<Arc<ClientSession>> {
-        self.inner.read().groups.sessions_of(whole).take(max).cloned().collect()
+    pub(crate) fn members_of(&self, key: &str, max: usize) -> Vec<Arc<ClientSession>> {
+        self.inner.read().groups.sessions_of(key).take(max).cloned().collect()
     }
 
     /// Returns the members of all shared subscriptions, each with its key.

@@ -21,7 +21,8 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Counts a new non-shared subscription. Returns `None` if it is folded.
+    /// Decides how a new non-shared subscription is announced, and counts it. Returns `None` if it is folded into a
+    /// pattern route, and otherwise the reason why its own filter is broadcast.
     pub(super) fn choose(
         &self,
         counts: &mut PatternCounts,
@@ -85,13 +86,22 @@ impl Routes {
         let Some(announcer) = &self.announcer else { return };
         let (count, offline, with_inbox) = groups.member_counts(key);
         let condition = groups.number(key).and_then(|group| groups.condition(group));
-        announcer.set_member_count(&join_condition(key, condition.map(|one| &*one.text)), count, offline, with_inbox);
+        announcer.set_member_count(
+            &join_condition(key, condition.map(|condition| &*condition.text)),
+            count,
+            offline,
+            with_inbox,
+        );
     }
 }
 
 /// Returns the pattern of a folded subscription. It is computed again each time, to keep the table small.
 pub(super) fn folded_into(session: &ClientSession, filter: &str, options: &SubscriptionOptions) -> Option<IdPattern> {
-    options.broadcast_reason.is_none().then(|| IdPattern::of(session.client_id.as_str(), filter))?
+    if options.broadcast_reason.is_some() {
+        return None;
+    }
+
+    IdPattern::of(session.client_id.as_str(), filter)
 }
 
 impl fmt::Debug for Routes {

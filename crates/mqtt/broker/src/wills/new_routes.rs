@@ -86,7 +86,8 @@ impl NewRoutes {
         self.inbox_catch_up.outdate_lookups();
     }
 
-    /// Returns `None` if reconnects already wait for all these subscriptions, as they do for a device's pattern.
+    /// Registers the filters of a SUBSCRIBE that add a route. Returns `None` if reconnects already wait for all these
+    /// subscriptions, as they do for a device's pattern.
     pub(crate) fn begin<'a>(
         self: &Arc<Self>,
         client_id: &ClientId,
@@ -94,17 +95,27 @@ impl NewRoutes {
         subscriptions: impl IntoIterator<Item = &'a Subscription>,
         is_allowed: impl Fn(&Subscription) -> bool,
     ) -> Option<PendingRoutes> {
-        let (mut filters, mut group) = (Vec::new(), None);
-        for one in subscriptions.into_iter().filter(|one| !one.filter.starts_with('$')) {
-            let new_in = inbox.filter(|group| self.inbox_catch_up.is_needed(*group, client_id, one));
-            if (new_in.is_some() || !self.is_awaited(client_id, &one.filter)) && is_allowed(one) {
-                filters.push(one.filter.clone());
-                group = group.or(new_in);
+        let mut filters = Vec::new();
+        let mut group = None;
+        for subscription in subscriptions {
+            if subscription.filter.starts_with('$') {
+                continue;
+            }
+
+            let is_new_in_inbox =
+                inbox.is_some_and(|group| self.inbox_catch_up.is_needed(group, client_id, subscription));
+            let is_new = is_new_in_inbox || !self.is_awaited(client_id, &subscription.filter);
+            if is_new && is_allowed(subscription) {
+                filters.push(subscription.filter.clone());
+                if is_new_in_inbox {
+                    group = inbox;
+                }
             }
         }
         if filters.is_empty() || Mutant::SubscribesBehindFeed.is_on() {
             return None;
         }
+
         let mut pending = self.pending.lock();
         pending.last_number += 1;
         let number = pending.last_number;
@@ -114,6 +125,8 @@ impl NewRoutes {
         Some(PendingRoutes { owner: self.clone(), number, filters, group, announcer: None })
     }
 
+    /// Returns true if all nodes know this filter's route, so that a reconnecting client waits until this node has
+    /// delivered its matching will.
     fn is_awaited(&self, client_id: &ClientId, filter: &str) -> bool {
         let Some(routes) = self.subscriptions.route_announcer() else { return true };
         if !self.feed_catch_up.is_needed() {
@@ -130,7 +143,8 @@ impl PendingRoutes {
         self.group.is_some() || self.owner.feed_catch_up.is_needed()
     }
 
-    /// Passes the wills that are already due. The error is the cause of a timeout.
+    /// Waits until this node and the session's inbox group have read past the wills that are already due. The error is
+    /// the cause of a timeout.
     pub(crate) async fn catch_up(&mut self) -> Result<(), &'static str> {
         let owner = self.owner.clone();
         if owner.feed_catch_up.is_needed() {
@@ -142,22 +156,27 @@ impl PendingRoutes {
             }
             owner.retained.peer_flush.include_unread();
         }
+
         let Some(group) = self.group else { return Ok(()) };
         let passed = owner.inboxes.limit_change(owner.inbox_catch_up.wait(group, &self.filters)).await;
         passed.map_err(|_| "its inbox group is unavailable or lags behind a feed")
     }
 
-    /// With filtered feeds, only a route makes this node read the matching wills, and reconnects wait for it.
+    /// Announces the filters ahead of their subscriptions, and returns false if that fails. With filtered feeds, only a
+    /// route makes this node read the matching wills, and makes reconnects wait for it.
     async fn announce(&mut self) -> bool {
         let Some(routes) = self.owner.subscriptions.route_announcer() else { return true };
         let are_known = |filters: &[String]| filters.iter().all(|filter| routes.is_acknowledged(filter, None));
-        // A known route is only held, in case its other subscribers leave. Widening it would need an announcement.
+
+        // A route that is already known only needs another reference, in case its other subscribers leave. A QoS 0
+        // reference never widens it, so it needs no announcement.
         let qos_0_only = self.group.is_none() && are_known(&self.filters);
         self.filters.iter().for_each(|filter| routes.route_added(filter, qos_0_only));
         self.announcer = Some((routes.clone(), qos_0_only));
         if are_known(&self.filters) {
             return true;
         }
+
         // Other subscribers must not rely on these routes before a catch-up that follows their acknowledgement.
         self.owner.feed_catch_up.record_early_routes();
         let is_known = OptionFuture::from(routes.announce()).await != Some(false);

@@ -40,29 +40,34 @@ impl<T: Transport> Engine<T> {
             }
             held.connection().waiting.set_reading(false);
         }
+
+        // Count the publishes that were read, but will not be processed.
         let was_open = !self.transport.is_closed();
         let is_waiting = self.pending_step.as_deref().is_some_and(PendingStep::is_delayed_publish)
             || self.throttled.as_ref().is_some_and(|throttled| throttled.receipt().is_some());
         let has_stalled = self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_discarding());
         let unprocessed = self.read_ahead.take().map_or(0, |ahead| ahead.unprocessed_publishes());
         self.broker.publisher.count_unprocessed(unprocessed + u64::from(is_waiting));
+
         // Fail the publish that is delayed or throttled, because others may be queued behind it. It reached no
         // subscriber, so a retransmission counts as a new message.
         let waiting = match self.pending_step.take_if(|step| step.is_delayed_publish()).as_deref() {
             Some(PendingStep::PreviousWill { receipt, .. }) => *receipt,
-            _ => self.throttled.take().and_then(|slowed| slowed.receipt()),
+            _ => self.throttled.take().and_then(|throttled| throttled.receipt()),
         };
         if let Some(receipt) = waiting
             && let Some(connection) = self.transport.connection()
         {
             self.broker.publisher.record_late_outcome(connection, receipt, PublishOutcome::Failed);
         }
-        let farewell_waits = send_final_packet(&mut self.transport, &ending, self.broker.drainer.server_reference());
+
+        // Send the final packet, and record why the connection ends.
+        let has_final_packet = send_final_packet(&mut self.transport, &ending, self.broker.drainer.server_reference());
         let violation = describe_violation(&self.transport, &self.session, self.exceeded_limit, &ending);
         let denial = violation.or_else(|| self.connecting_client.as_mut()?.denial.take());
         if self.broker.packet_traces.is_active() {
             let why = denial.as_ref().map_or(ending.reason_string, |denial| &denial.why);
-            self.tracer().end(&ending, farewell_waits, why);
+            self.tracer().end(&ending, has_final_packet, why);
         }
         let denial = match (self.transport.connection(), denial) {
             (Some(connection), Some(denial)) => {
@@ -71,6 +76,9 @@ impl<T: Transport> Engine<T> {
             }
             (_, denial) => denial,
         };
+
+        // The will must follow the client's publishes, so they complete before the release. After a DISCONNECT, both
+        // happen before the socket closes.
         self.transport.stop_reading();
         let completes_publishes = ending.triggers_will && !has_stalled && !Mutant::PublishesNotCompleted.is_on();
         if completes_publishes && ending.reason.is_client_initiated() {
@@ -81,24 +89,30 @@ impl<T: Transport> Engine<T> {
         {
             self.release_before_close(held, ending.reason).await;
         }
+
+        // Close the socket, and then do whatever was not done above.
         let closes_layers = !self.is_evicted && self.transport.can_close_layers(ending.reason);
-        let is_graceful = farewell_waits || closes_layers || ending.reason == DisconnectReason::ServerShutdown;
+        let is_graceful = has_final_packet || closes_layers || ending.reason == DisconnectReason::ServerShutdown;
         self.transport.close(is_graceful).await;
         if completes_publishes {
             Box::pin(self.complete_publishes()).await;
         }
+
         if let Some(held) = self.claim.take() {
             held.route_waiting_messages(ending.reason).await;
             held.release(ending.reason);
         }
+
         match self.transport.connection().cloned() {
             Some(connection) => {
-                let (first, verdicts) = (self.pending_step.take(), std::mem::take(&mut self.pending_outcomes));
+                let (pending_step, outcomes) = (self.pending_step.take(), std::mem::take(&mut self.pending_outcomes));
                 let broker = self.broker.clone();
                 // Remove the socket from the count of open sockets before waiting.
                 drop(self);
-                report_late_outcomes(&broker, &connection, verdicts).await;
-                if let Some(PendingStep::Publish { receipt, steps, .. }) = first.map(|first| *first) {
+                report_late_outcomes(&broker, &connection, outcomes).await;
+                if let Some(PendingStep::Publish { receipt, steps, .. }) =
+                    pending_step.map(|pending_step| *pending_step)
+                {
                     let progress = PublishProgress::Preparing(steps).dispatched().await;
                     count_if_dropped(&broker, &progress);
                     let outcome = progress.outcome().await;
@@ -180,7 +194,9 @@ impl<T: Transport> Engine<T> {
                 () = held.route_waiting_messages(reason) => true,
                 () = self.closing.wait() => false,
             };
-        if let Some(released) = held.release_before_close(reason).filter(|_| may_wait) {
+        if let Some(released) = held.release_before_close(reason)
+            && may_wait
+        {
             tokio::select! {
                 biased;
                 () = self.closing.wait() => {}
@@ -202,8 +218,8 @@ fn count_if_dropped(broker: &Broker, prepared: &PublishProgress) {
     }
 }
 
-async fn report_late_outcomes(broker: &Broker, connection: &Connection, verdicts: PendingOutcomes) {
-    for (receipt, published) in verdicts.into_exactly_once() {
+async fn report_late_outcomes(broker: &Broker, connection: &Connection, outcomes: PendingOutcomes) {
+    for (receipt, published) in outcomes.into_exactly_once() {
         broker.publisher.record_late_outcome(connection, receipt, published.outcome().await);
     }
 }

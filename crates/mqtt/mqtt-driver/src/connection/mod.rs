@@ -159,11 +159,11 @@ impl<T: Transport> Engine<T> {
 
     /// Waits out a pause of the node, which does not count toward the connection's deadlines.
     async fn freeze(&mut self) -> Option<Event> {
-        let began = self.now();
+        let started_at = self.now();
         let event = pause::wait(self.transport.connection()?).await;
 
         let now = self.now();
-        self.session.postpone_deadlines(now.since(began));
+        self.session.postpone_deadlines(now.since(started_at));
         if let Some(ahead) = &mut self.read_ahead {
             ahead.restart_deadlines(now);
         }
@@ -206,10 +206,11 @@ impl<T: Transport> Engine<T> {
         step
     }
 
-    /// The event that results from an effect is handled before the next effect.
+    /// Passes the event to the state machine and executes its effects in order. An effect may produce another event,
+    /// which is handled before the next effect.
     fn execute_effects(&mut self, event: Event, now: BootTime) -> Step {
         let mut effects = self.handle(event, now);
-        // Taking them from the end copies less than an iterator does.
+        // Popping from the reversed list keeps the order, and copies less than an iterator does.
         effects.reverse();
         while let Some(effect) = effects.pop() {
             let next = match effect {
@@ -218,10 +219,11 @@ impl<T: Transport> Engine<T> {
                 Effect::Admit(request) => return Step::Admit(request),
                 Effect::LimitReached(limit) => {
                     self.broker.publisher.count_limit_reached(limit);
-                    self.exceeded_limit = matches!(effects.last(), Some(Effect::End(_))).then_some(limit);
+                    let ends_connection = matches!(effects.last(), Some(Effect::End(_)));
+                    self.exceeded_limit = if ends_connection { Some(limit) } else { None };
                     None
                 }
-                Effect::BeginAuthentication(asked) => self.begin_authentication(*asked),
+                Effect::BeginAuthentication(start) => self.begin_authentication(*start),
                 Effect::ContinueAuthentication(data) => {
                     self.authentication = self.authentication.take().and_then(|state| state.resume(data));
                     None
@@ -248,6 +250,7 @@ impl<T: Transport> Engine<T> {
         Step::Wait
     }
 
+    /// Traces the event and passes it to the state machine, with the session locked if the event needs it.
     fn handle(&mut self, event: Event, now: BootTime) -> Effects {
         if let Event::Packet(packet) = &event {
             self.traced_in_flight.on_acknowledgement(&self.broker, &self.transport, packet);
@@ -260,20 +263,23 @@ impl<T: Transport> Engine<T> {
                 self.tracer().inbound(packet, &self.session);
             }
         }
+
         match self.transport.connection() {
             Some(connection) if event.needs_session() => {
                 let outcome = match &event {
                     Event::Published { receipt, outcome } => Some((*receipt, *outcome)),
                     _ => None,
                 };
-                let mut is_held = false;
+                let mut has_session = false;
                 let effects = connection.with_session(|session| {
-                    is_held = session.is_some();
+                    has_session = session.is_some();
                     self.session.handle(event, session, now)
                 });
                 // The session has moved to a newer connection or is being handed over to another node. It still needs
                 // the result of this publish.
-                if let Some((receipt, outcome)) = outcome.filter(|_| !is_held) {
+                if let Some((receipt, outcome)) = outcome
+                    && !has_session
+                {
                     self.broker.publisher.record_late_outcome(connection, receipt, outcome);
                 }
                 effects
@@ -288,9 +294,11 @@ impl<T: Transport> Engine<T> {
     async fn admit(&mut self, request: Box<ConnectRequest>) -> Event {
         /// How long a drain waits for a CONNECT with a will. Aborting a claim in flight would publish that will.
         const DRAIN_GRACE: std::time::Duration = std::time::Duration::from_secs(2);
+
         let has_will = request.will.is_some();
-        let proved = self.authentication.take().and_then(|state| state.into_user());
+        let verified = self.authentication.take().and_then(|state| state.into_user());
         self.connecting_client = Some(Box::new(ConnectingClient::from(&*request)));
+
         let transport = &self.transport;
         let rejection = RejectionReason::default();
         let (closing, sockets) = (&mut self.closing, &self.broker.sockets);
@@ -302,10 +310,11 @@ impl<T: Transport> Engine<T> {
         };
         let result = tokio::select! {
             biased;
-            result = self.broker.connector.connect_with_account(*request, self.peer.clone(), proved, &rejection) => result,
+            result = self.broker.connector.connect_with_account(*request, self.peer.clone(), verified, &rejection) => result,
             () = aborted => return Event::Close(self.node_close_reason()),
             () = poll_fn(|cx| poll_closed_and_empty(transport, cx)) => return Event::ConnectionLost,
         };
+
         match result {
             Err(refusal) => {
                 if let Some(client) = &mut self.connecting_client {
@@ -324,6 +333,8 @@ impl<T: Transport> Engine<T> {
                 held.connection().waiting.set_reading(!Mutant::UnreadPacketsNotAwaited.is_on());
                 self.claim = Some(held);
                 self.connecting_client = None;
+
+                // The socket may have closed, or the claim ended, since the broker last checked.
                 if is_closed_and_empty(&self.transport) {
                     Event::ConnectionLost
                 } else if may_send {
@@ -338,8 +349,8 @@ impl<T: Transport> Engine<T> {
     /// Returns the close event for a connection that may no longer send. Its reason is the one that the broker gave, if
     /// any, and otherwise the loss of the lease.
     fn gate_closed_event(&self) -> Event {
-        let ordered = self.transport.connection().and_then(|connection| connection.close_reason());
-        Event::Close(ordered.unwrap_or(CloseReason::NodeLost))
+        let reason = self.transport.connection().and_then(|connection| connection.close_reason());
+        Event::Close(reason.unwrap_or(CloseReason::NodeLost))
     }
 
     /// Sends a packet. A PUBACK or PUBCOMP may be deferred until the client's pending messages are sent.
@@ -394,18 +405,18 @@ impl<T: Transport> Engine<T> {
         }
     }
 
-    fn begin_authentication(&mut self, mut asked: AuthExchangeStart) -> Option<Event> {
-        let data = std::mem::take(&mut asked.data);
-        let open = self.transport.connection();
-        if open.is_none() {
-            self.connecting_client = Some(Box::new(ConnectingClient::from(&asked)));
+    fn begin_authentication(&mut self, mut start: AuthExchangeStart) -> Option<Event> {
+        let data = std::mem::take(&mut start.data);
+        let connection = self.transport.connection();
+        if connection.is_none() {
+            self.connecting_client = Some(Box::new(ConnectingClient::from(&start)));
         }
-        match self.broker.authorizer.begin_authentication(&asked, &self.peer, open) {
+        match self.broker.authorizer.begin_authentication(&start, &self.peer, connection) {
             Ok(exchange) => {
                 self.authentication = Some(Authentication::step(exchange, data));
                 None
             }
-            Err(answer) => Some(Event::Authenticated(answer)),
+            Err(result) => Some(Event::Authenticated(result)),
         }
     }
 

@@ -36,34 +36,30 @@ impl PendingOutcomes {
     /// Returns a publish's result if it is known and no earlier publish is still waiting. Otherwise queues the publish,
     /// to keep acknowledgements in order.
     #[inline]
-    pub(crate) fn resolve_or_enqueue(
-        &mut self,
-        receipt: Receipt,
-        published: PublishProgress,
-    ) -> Option<PublishOutcome> {
-        match published {
-            PublishProgress::Complete(verdict) if self.0.is_empty() => Some(verdict),
-            published => {
-                self.enqueue(receipt, published);
+    pub(crate) fn resolve_or_enqueue(&mut self, receipt: Receipt, progress: PublishProgress) -> Option<PublishOutcome> {
+        match progress {
+            PublishProgress::Complete(outcome) if self.0.is_empty() => Some(outcome),
+            progress => {
+                self.enqueue(receipt, progress);
                 None
             }
         }
     }
 
     #[inline]
-    pub(crate) fn enqueue(&mut self, receipt: Receipt, published: PublishProgress) {
-        self.0.push_back((receipt, published));
+    pub(crate) fn enqueue(&mut self, receipt: Receipt, progress: PublishProgress) {
+        self.0.push_back((receipt, progress));
     }
 
     /// Polls for the outcome of the oldest publish.
     #[inline]
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(Receipt, PublishOutcome)> {
-        let Some((receipt, published)) = self.0.front_mut() else { return Poll::Pending };
-        let verdict = match published {
-            PublishProgress::Complete(verdict) => *verdict,
-            PublishProgress::Pending(later) => std::task::ready!(poll_later(later, cx)),
-            PublishProgress::Preparing(first) => {
-                *published = std::task::ready!(Pin::new(first).poll(cx));
+        let Some((receipt, progress)) = self.0.front_mut() else { return Poll::Pending };
+        let outcome = match progress {
+            PublishProgress::Complete(outcome) => *outcome,
+            PublishProgress::Pending(pending) => std::task::ready!(poll_outcome(pending, cx)),
+            PublishProgress::Preparing(steps) => {
+                *progress = std::task::ready!(Pin::new(steps).poll(cx));
                 return self.poll_next(cx);
             }
         };
@@ -72,7 +68,7 @@ impl PendingOutcomes {
         if self.0.is_empty() && self.0.capacity() > IDLE_CAPACITY_MAX {
             self.0 = VecDeque::new();
         }
-        Poll::Ready((receipt, verdict))
+        Poll::Ready((receipt, outcome))
     }
 
     /// Returns the pending QoS 2 publishes, the only ones whose outcomes matter after the connection has ended.
@@ -82,6 +78,6 @@ impl PendingOutcomes {
 }
 
 #[inline]
-fn poll_later(later: &mut PublishOutcomeFuture, cx: &mut Context<'_>) -> Poll<PublishOutcome> {
-    Pin::new(later).poll(cx)
+fn poll_outcome(pending: &mut PublishOutcomeFuture, cx: &mut Context<'_>) -> Poll<PublishOutcome> {
+    Pin::new(pending).poll(cx)
 }

@@ -173,12 +173,12 @@ impl Connection {
                 handle_subscribed(packet_id, subscription_id, filters, results)
             }
             Event::Unsubscribed { packet_id, results } => send(Outgoing::UnsubAck(packet_id, results)),
-            Event::Authenticated(answer) => self.handle_auth_result(answer),
+            Event::Authenticated(result) => self.handle_auth_result(result),
             Event::KeepAliveChanged(keep_alive_s) => {
                 self.keep_alive.change(keep_alive_s, now);
                 Effects::new()
             }
-            Event::Close(order) => self.end(DisconnectCause::ClosedByBroker(order)),
+            Event::Close(reason) => self.end(DisconnectCause::ClosedByBroker(reason)),
         }
     }
 
@@ -218,13 +218,17 @@ impl Connection {
     }
 
     /// Ends the connection with a fault, and first reports the exceeded limit that caused it, if any.
-    pub(crate) fn end_with_limit_fault(&mut self, passed: Option<ClientLimit>, fault: Fault) -> Effects {
-        passed.map(Effect::LimitReached).into_iter().chain(self.end_with_fault(fault)).collect()
+    pub(crate) fn end_with_limit_fault(&mut self, exceeded_limit: Option<ClientLimit>, fault: Fault) -> Effects {
+        exceeded_limit.map(Effect::LimitReached).into_iter().chain(self.end_with_fault(fault)).collect()
     }
 
     fn handle_decode_fault(&mut self, fault: DecodeFault) -> Effects {
-        let passed = matches!(fault, DecodeFault::TooLarge(_)).then_some(ClientLimit::PacketBytes);
-        passed.map(Effect::LimitReached).into_iter().chain(self.end(DisconnectCause::Undecodable(fault))).collect()
+        let exceeded_limit = matches!(fault, DecodeFault::TooLarge(_)).then_some(ClientLimit::PacketBytes);
+        exceeded_limit
+            .map(Effect::LimitReached)
+            .into_iter()
+            .chain(self.end(DisconnectCause::Undecodable(fault)))
+            .collect()
     }
 
     fn tick(&mut self, now: BootTime) -> Effects {
@@ -269,22 +273,30 @@ impl Connection {
         self.protocol = Some(connect.protocol);
         let method = connect.authentication_method.take();
         let data = std::mem::take(&mut connect.authentication_data);
-        let asked_keep_alive_s = connect.keep_alive_s;
-        let asked_expiry_s = connect.session_expiry_s;
-        let passed = connect::exceeded_limit(&connect, &self.limits);
+        let requested_keep_alive_s = connect.keep_alive_s;
+        let requested_expiry_s = connect.session_expiry_s;
+
+        let exceeded_limit = connect::exceeded_limit(&connect, &self.limits);
         let request = match connect::check(connect, &self.limits, self.seed) {
             Ok(request) => request,
-            Err(fault) => return self.end_with_limit_fault(passed, fault),
+            Err(fault) => return self.end_with_limit_fault(exceeded_limit, fault),
         };
+
+        // The broker may have lowered the values of an MQTT 5 client. Each such change counts as a limit hit.
         let mut effects = Effects::new();
         if self.protocol == Some(Protocol::V5) {
-            let expiry = (request.session_expiry_s != asked_expiry_s).then_some(ClientLimit::SessionExpiry);
-            let keep_alive = (request.keep_alive_s != asked_keep_alive_s).then_some(ClientLimit::KeepAlive);
-            effects.extend(expiry.into_iter().chain(keep_alive).map(Effect::LimitReached));
+            if request.session_expiry_s != requested_expiry_s {
+                effects.push(Effect::LimitReached(ClientLimit::SessionExpiry));
+            }
+            if request.keep_alive_s != requested_keep_alive_s {
+                effects.push(Effect::LimitReached(ClientLimit::KeepAlive));
+            }
         }
+
+        // The CONNACK is prepared now, and sent once the claim is granted.
         self.session_expiry_s = request.session_expiry_s;
         self.keep_alive = KeepAlive::new(request.keep_alive_s, BootTime::default());
-        let connack = Box::new(self.connack(&request, asked_keep_alive_s, asked_expiry_s));
+        let connack = Box::new(self.connack(&request, requested_keep_alive_s, requested_expiry_s));
         let request = Box::new(request);
         effects.extend(match method {
             None => self.claim(request, connack),
@@ -303,13 +315,13 @@ impl Connection {
         Effects::from_buf([Effect::Admit(request)])
     }
 
-    fn connack(&self, request: &ConnectRequest, asked_keep_alive_s: u16, asked_expiry_s: u32) -> ConnAck {
+    fn connack(&self, request: &ConnectRequest, requested_keep_alive_s: u16, requested_expiry_s: u32) -> ConnAck {
         ConnAck {
             code: ReasonCode::Success,
             session_present: false,
             assigned_client_id: request.assigned.then(|| request.client_id.as_str().to_owned()),
-            server_keep_alive_s: (request.keep_alive_s != asked_keep_alive_s).then_some(request.keep_alive_s),
-            session_expiry_s: (request.session_expiry_s != asked_expiry_s).then_some(request.session_expiry_s),
+            server_keep_alive_s: (request.keep_alive_s != requested_keep_alive_s).then_some(request.keep_alive_s),
+            session_expiry_s: (request.session_expiry_s != requested_expiry_s).then_some(request.session_expiry_s),
             receive_maximum: self.limits.receive_maximum,
             packet_bytes_max: self.limits.packet_bytes_max,
             topic_alias_maximum: self.limits.topic_alias_maximum,
@@ -337,10 +349,13 @@ impl Connection {
             Packet::Publish(publish) => self.publish(publish, session),
             Packet::Subscribe(subscribe) => self.subscribe(subscribe),
             Packet::Unsubscribe { packet_id, filters, user } => self.unsubscribe(packet_id, filters, user),
-            Packet::PingReq => match session.is_some_and(Session::defer_ping) {
-                true => Effects::new(),
-                false => send(Outgoing::PingResp),
-            },
+            Packet::PingReq => {
+                if session.is_some_and(Session::defer_ping) {
+                    Effects::new()
+                } else {
+                    send(Outgoing::PingResp)
+                }
+            }
             Packet::Disconnect { reason, session_expiry_s } => self.disconnect(reason, session_expiry_s, session),
             Packet::PubAck(_)
             | Packet::PubAckError(_)
@@ -369,7 +384,7 @@ impl Connection {
             _ => return Effects::new(),
         };
         match acknowledged {
-            AckResult::Done(answer) => answer.map(send).unwrap_or_default(),
+            AckResult::Done(result) => result.map(send).unwrap_or_default(),
             AckResult::Unknown => unknown.map(send).unwrap_or_default(),
             AckResult::UnexpectedType => self.end_with_fault(Fault::ProtocolError),
         }
@@ -399,11 +414,14 @@ impl Connection {
             if requested.no_local && rollcall_types::split_shared(&requested.filter).is_some() {
                 return self.end_with_fault(Fault::ProtocolError); // MQTT-3.8.3-4
             }
-            let passed = self.limits.exceeded_topic_limit(&requested.filter);
-            effects.extend(passed.map(Effect::LimitReached));
-            let refused = passed.map(|_| ReasonCode::TopicFilterInvalid);
+
+            // A filter that exceeds a limit is refused on its own, without closing the connection.
+            let exceeded_limit = self.limits.exceeded_topic_limit(&requested.filter);
+            effects.extend(exceeded_limit.map(Effect::LimitReached));
+            let refused = exceeded_limit.map(|_| ReasonCode::TopicFilterInvalid);
             filters.push((requested, refused));
         }
+
         let Subscribe { packet_id, subscription_id, user, .. } = subscribe;
         effects.push(Effect::Subscribe { packet_id, subscription_id, user, filters });
         effects
@@ -450,15 +468,16 @@ fn handle_subscribed(
     packet_id: NonZeroU16,
     subscription_id: Option<NonZeroU32>,
     filters: Vec<RequestedSubscription>,
-    answers: Vec<SubscribeResult>,
+    results: Vec<SubscribeResult>,
 ) -> Effects {
     let filters: Vec<_> = filters
         .into_iter()
-        .zip(&answers)
-        .filter(|(asked, answer)| asked.retain_handling.sends_retained(&asked.filter, answer))
-        .map(|(asked, _)| asked)
+        .zip(&results)
+        .filter(|(requested, result)| requested.retain_handling.sends_retained(&requested.filter, result))
+        .map(|(requested, _)| requested)
         .collect();
-    let mut effects = send(Outgoing::SubAck(packet_id, answers));
+
+    let mut effects = send(Outgoing::SubAck(packet_id, results));
     if !filters.is_empty() {
         effects.push(Effect::SendRetained { subscription_id, filters });
     }
@@ -477,7 +496,7 @@ impl From<ConnectRefusal> for Event {
 }
 
 impl From<CloseReason> for Event {
-    fn from(order: CloseReason) -> Self {
-        Event::Close(order)
+    fn from(reason: CloseReason) -> Self {
+        Event::Close(reason)
     }
 }
