@@ -49,6 +49,7 @@ mod locations;
 mod member_loads;
 mod metrics;
 mod modifiers;
+mod order_timeouts;
 mod overload;
 mod pause_timeout;
 mod peer_server;
@@ -120,6 +121,7 @@ pub use inboxes::Inboxes;
 pub use instance_limits::InstanceLimits;
 pub use local_admin::LocalAdmin;
 pub use metrics::describe_metrics;
+pub use order_timeouts::OrderWait;
 pub use overload::{MemoryProbe, OverloadControl};
 pub use peer_server::PeerServer;
 pub use peers::{

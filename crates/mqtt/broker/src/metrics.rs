@@ -46,6 +46,7 @@ pub fn describe_metrics() {
     describe_counter!(LOOKUPS, Unit::Count, "client lookups for pattern routes, by result: ok or failed");
     describe_gauge!(WATCHED_CLIENTS, Unit::Count, "clients whose location this node caches for pattern routes");
     rollcall_export::describe_metrics();
+    crate::order_timeouts::describe_metric();
     describe_counter!(AUTO_SUBSCRIPTIONS, Unit::Count, "subscriptions from auto-subscription rules, by result");
     describe_counter!(
         ACKNOWLEDGEMENTS_DELAYED,

@@ -1,8 +1,11 @@
 //! Orders a session's retained messages before its live messages, and limits their share of the queue. The supporting
 //! data structures are in `client_session/held_back.rs`.
 
-use crate::client_session::{
-    ClientSession, Inner, SessionClosed, bounds::QueueBounds, end_congestion, held_back::HeldBackQueue,
+use crate::{
+    client_session::{
+        ClientSession, Inner, SessionClosed, bounds::QueueBounds, end_congestion, held_back::HeldBackQueue,
+    },
+    order_timeouts::OrderWait,
 };
 use rollcall_session::{Delivery, OfferResult, QueueLimits, QueueUsage};
 use rollcall_types::{BootTime, Message};
@@ -139,7 +142,17 @@ impl ClientSession {
     /// Queues the live messages that wait for retained messages, if the wait has lasted at least `held_min`. Returns the
     /// number of messages dropped.
     pub(crate) fn release_overdue_holds(&self, held_min: Duration, limits: QueueLimits, now: BootTime) -> usize {
-        self.release_held_back_if(|held_back| held_back.elapsed() >= held_min, limits, now)
+        let mut has_timed_out = false;
+        let is_overdue = |held_back: &mut HeldBackQueue| {
+            has_timed_out = held_back.elapsed() >= held_min;
+            has_timed_out
+        };
+        let dropped = self.release_held_back_if(is_overdue, limits, now);
+
+        if has_timed_out {
+            OrderWait::RetainedBeforeLive.record_timeout();
+        }
+        dropped
     }
 
     fn release_held_back_if(

@@ -1,7 +1,10 @@
 //! Tracks the retained messages that a client's new subscriptions have not received yet. The client's later requests
 //! wait for them, so that no reply overtakes them, and no publish of its own replaces a value before it is read.
 
-use crate::client_session::{ClientSession, Inner};
+use crate::{
+    client_session::{ClientSession, Inner},
+    order_timeouts::OrderWait,
+};
 use rollcall_types::BootTime;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -89,6 +92,11 @@ impl RetainedWait {
         }
 
         session.may_owe_retained.store(false, Ordering::Relaxed);
+        drop(inner);
+
+        if deadline.is_some() {
+            OrderWait::RetainedBeforeRequest.record_timeout();
+        }
         None
     }
 

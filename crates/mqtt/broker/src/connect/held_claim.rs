@@ -1,7 +1,10 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
-use crate::{connect::Connector, connection::Connection, metrics::Metrics, wills::reconnect::PreviousWills};
-use futures_util::future::{BoxFuture, select};
+use crate::{
+    connect::Connector, connection::Connection, metrics::Metrics, order_timeouts::OrderWait,
+    wills::reconnect::PreviousWills,
+};
+use futures_util::future::{BoxFuture, Either, select};
 use rollcall_contracts::{
     ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant, wall_clock,
 };
@@ -122,7 +125,9 @@ impl Connector {
             // publish that will. So release at once, and delay only the socket's close.
             let released = self.store.release(client_id, epoch, reason);
             return Box::pin(async move {
-                let _ = timeout(ROUTING_TIMEOUT, routed).await;
+                if timeout(ROUTING_TIMEOUT, routed).await.is_err() {
+                    OrderWait::MessagesBeforeClose.record_timeout();
+                }
                 released.await
             });
         }
@@ -130,7 +135,9 @@ impl Connector {
         // The release publishes the will. It runs in a task, because the caller may drop the returned future.
         let store = self.store.clone();
         let task = self.unrouted.tasks.spawn(async move {
-            let _ = timeout(ROUTING_TIMEOUT, routed).await;
+            if timeout(ROUTING_TIMEOUT, routed).await.is_err() {
+                OrderWait::MessagesBeforeClose.record_timeout();
+            }
             store.release(client_id, epoch, reason).await
         });
         Box::pin(async move { task.await.unwrap_or(Err(ClaimError::Unavailable)) })
@@ -260,7 +267,10 @@ impl HeldClaim {
                 connection.close_requested().await;
             }
         };
-        select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(give_up)).await;
+        let first = select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(give_up)).await;
+        if !matches!(first, Either::Left((Ok(_), _))) {
+            OrderWait::MessagesBeforeClose.record_timeout();
+        }
     }
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.

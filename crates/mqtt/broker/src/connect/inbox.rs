@@ -11,6 +11,7 @@ use crate::{
     inboxes::{Inboxes, readers::GroupReaders},
     instance_limits::InstanceLimits,
     metrics::Metrics,
+    order_timeouts::OrderWait,
     resources::Resources,
     retained::Retained,
     session_events::SessionEvents,
@@ -213,15 +214,18 @@ impl InboxAttacher {
         // QoS 0 messages bypass the inbox, so the other nodes must learn that the session is now here.
         if inbox.is_subscribed
             && let Some(announced) = self.subscriptions.announce_session(&inbox.session)
+            && timeout(ANNOUNCE_TIMEOUT, announced).await.is_err()
         {
-            let _ = timeout(ANNOUNCE_TIMEOUT, announced).await;
+            OrderWait::SessionRoutes.record_timeout();
         }
 
         // If this node lags behind the presence feed, the session's routes could match wills that are long outdated.
         // Read those wills now: the session has no connection yet, so it drops them.
         let catch_up = &self.feed_catch_up;
         if inbox.has_filter_without_pattern && !catch_up.covers_all_routes() && catch_up.is_needed() {
-            catch_up.clone().run(CATCH_UP_TIMEOUT).await;
+            if !catch_up.clone().run(CATCH_UP_TIMEOUT).await {
+                OrderWait::FeedCatchUp.record_timeout();
+            }
             self.retained.peer_flush.include_unread();
         }
 

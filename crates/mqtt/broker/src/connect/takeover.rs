@@ -7,6 +7,7 @@ use crate::{
     connection::{Connection, registry::Registry},
     delivery::{LocalDelivery, publisher_queues::PublisherQueues},
     diagnostics::closed_connections::ClosedConnections,
+    order_timeouts::OrderWait,
     peers::{
         PeerClient,
         wire::{PeerReply, PeerRequest},
@@ -89,7 +90,11 @@ impl TakeoverCoordinator {
                     is_overdue = waited >= BACKLOG_TIMEOUT;
                     Box::pin(self.owner_needs_time(client_id, claim, is_overdue)).await
                 }
-                _ => waited < DEFERRAL_MAX,
+                _ if waited < DEFERRAL_MAX => true,
+                _ => {
+                    OrderWait::Takeover.record_timeout();
+                    false
+                }
             };
             if !must_wait {
                 return self.store.claim(details()).await;
@@ -116,8 +121,10 @@ impl TakeoverCoordinator {
     async fn wait_for_local_connection(&self, claim: &ClaimDetails) {
         let Some(previous) = self.find_local_connection(&claim.client_id) else {
             // The connection is gone, but some of its messages may still wait to be routed.
-            if let Some(routed) = self.unrouted.pending(Some(&claim.client_id)) {
-                let _ = Box::pin(timeout(DEFERRAL_MAX, routed)).await;
+            if let Some(routed) = self.unrouted.pending(Some(&claim.client_id))
+                && Box::pin(timeout(DEFERRAL_MAX, routed)).await.is_err()
+            {
+                OrderWait::Takeover.record_timeout();
             }
             return;
         };
@@ -137,7 +144,9 @@ impl TakeoverCoordinator {
             }
             OptionFuture::from(self.unrouted.pending(Some(&claim.client_id))).await;
         };
-        let _ = Box::pin(timeout(DEFERRAL_MAX, finished)).await;
+        if Box::pin(timeout(DEFERRAL_MAX, finished)).await.is_err() {
+            OrderWait::Takeover.record_timeout();
+        }
     }
 
     /// Returns the client's registered connection, or else the one that is being released right now.
@@ -177,7 +186,8 @@ impl TakeoverCoordinator {
             match self.peers.request_one(node, &request, REQUEST_TIMEOUT).await {
                 Some(PeerReply::Flushed) => return false,
                 Some(PeerReply::Unavailable) => return true,
-                _ => {}
+                Some(_) => {}
+                None => OrderWait::Takeover.record_timeout(),
             }
         }
 

@@ -6,6 +6,7 @@
 
 use crate::{
     delivery::outcome::{PreDispatchFuture, PublishProgress, UNMATCHED},
+    order_timeouts::OrderWait,
     pause_timeout::{remaining_after_pause, timeout_after_pause},
     publish::{Publisher, origin::Origin, unrouted::Unrouted},
     retained::in_flight::InFlightGuard,
@@ -191,7 +192,10 @@ impl<O: Origin> RetainedPublish<O> {
     fn stall_report(&self) -> impl Future<Output = ()> + use<O> {
         let retained = self.publisher.retained.clone();
         let outdated = retained.peer_flush.stall_reports.latest();
-        async move { Box::pin(retained.peer_flush.report_stall(outdated)).await }
+        async move {
+            OrderWait::RetainedCommit.record_timeout();
+            Box::pin(retained.peer_flush.report_stall(outdated)).await;
+        }
     }
 
     /// Returns a future that resolves [`CLOSING_TIMEOUT`] after the publisher's connection has ended.

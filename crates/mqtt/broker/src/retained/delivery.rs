@@ -9,6 +9,7 @@ use crate::{
     conditions::if_complete,
     connection::Connection,
     metrics::DropReason,
+    order_timeouts::OrderWait,
     retained::{Retained, candidates::Candidates, in_flight::LIVE_DELIVERY_WINDOW},
 };
 use rollcall_contracts::{MessageFields, RetainedPage, RetainedPosition};
@@ -350,7 +351,11 @@ impl Retained {
                 recent.insert(message.topic.as_str());
             }
         }
-        if recent.is_empty() || request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT) {
+        if recent.is_empty() {
+            return None;
+        }
+        if request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT) {
+            OrderWait::RetainedPredecessors.record_timeout();
             return None;
         }
 

@@ -4,6 +4,7 @@
 //! subscription in between would keep the old value. Nodes learn of wills from the feeds, and of stalls from each other.
 
 use crate::{
+    order_timeouts::OrderWait,
     peers::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, RETRY_DELAY, call_peer,
         wire::{PeerReply, PeerRequest},
@@ -96,7 +97,9 @@ impl PeerFlush {
             let (peers, request) = (self.peers.clone(), PeerRequest::RetainedStalled(links.local_node_id()));
             // A slow node must still get the report.
             let replies = self.report_tasks.spawn(async move { peers.request_all(&request).await });
-            let _ = timeout(STALL_REPORT_TIMEOUT, replies).await;
+            if timeout(STALL_REPORT_TIMEOUT, replies).await.is_err() {
+                OrderWait::RetainedStallReport.record_timeout();
+            }
         };
         self.stall_reports.after(outdated, report).await;
     }
@@ -120,6 +123,10 @@ impl PeerFlush {
             let snapshot = self.unconfirmed.lock().clone();
             let limit = if snapshot.is_overdue { PEER_REQUEST_TIMEOUT } else { FLUSH_TIMEOUT };
             let is_overdue = timeout(limit, self.flush(links, &snapshot)).await.is_err();
+            if is_overdue {
+                OrderWait::RetainedFlush.record_timeout();
+            }
+
             let mut unconfirmed = self.unconfirmed.lock();
             unconfirmed.is_overdue = is_overdue;
 

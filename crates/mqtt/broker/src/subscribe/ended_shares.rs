@@ -4,8 +4,8 @@
 //! without the wait the new member would receive that backlog.
 
 use crate::{
-    connection::Connection, inboxes::Inboxes, permissions::Permissions, resources::Resources,
-    subscriptions::Subscriptions,
+    connection::Connection, inboxes::Inboxes, order_timeouts::OrderWait, permissions::Permissions,
+    resources::Resources, subscriptions::Subscriptions,
 };
 use futures_util::future::{OptionFuture, join_all};
 use rollcall_contracts::{Admission, InboxLog, PeerPublisher, PresenceStore};
@@ -54,12 +54,16 @@ impl ShareCleanup {
                 self.clean_up(&connection.account.username, filter).await;
             }
         };
-        let _ = timeout(CLEANUP_TIMEOUT, cleanup).await;
+        if timeout(CLEANUP_TIMEOUT, cleanup).await.is_err() {
+            OrderWait::SharedCleanup.record_timeout();
+        }
     }
 
     /// Like [`Self::wait_until_done`], for an offline session of this user.
     pub(super) async fn wait_for_offline_member(&self, username: &str, filter: Arc<str>) {
-        let _ = timeout(CLEANUP_TIMEOUT, self.clean_up(username, &filter)).await;
+        if timeout(CLEANUP_TIMEOUT, self.clean_up(username, &filter)).await.is_err() {
+            OrderWait::SharedCleanup.record_timeout();
+        }
     }
 
     async fn clean_up(&self, username: &str, filter: &Arc<str>) {

@@ -31,6 +31,7 @@ use crate::{
     instance_limits::InstanceLimits,
     metrics::Metrics,
     modifiers::Modifiers,
+    order_timeouts::OrderWait,
     peers::PeerClient,
     publish::rate_wait::{charge_in_order, retry_delay_ms},
     record_fields::truncated,
@@ -260,8 +261,10 @@ impl SubscribeHandler {
                 this.share_cleanup.wait_until_done(&connection, &joined_shares).await;
             }
 
-            if let Some(routed) = own_messages {
-                let _ = this.inboxes.limit_change(routed).await;
+            if let Some(routed) = own_messages
+                && this.inboxes.limit_change(routed).await.is_err()
+            {
+                OrderWait::PublishBeforeSubscribe.record_timeout();
             }
 
             if let Some(routes) = &mut routes

@@ -4,7 +4,10 @@
 //! a QoS 0 will and precedes the client's QoS 0 messages in the same stream. If the will is in an inbox, the marker
 //! makes the subscriber's session hold back later messages until it has read the inbox up to its current end.
 
-use crate::wills::{Wills, guard::PUBLISH_DELAY_MAX};
+use crate::{
+    order_timeouts::OrderWait,
+    wills::{Wills, guard::PUBLISH_DELAY_MAX},
+};
 use rollcall_contracts::{FanOut, NodeDelivery, mutants::Mutant};
 use rollcall_routing::IgnoreConditions;
 use rollcall_types::{ClientId, Destination, Message, MessageProperties, QoS};
@@ -32,7 +35,7 @@ impl Wills {
             return;
         }
         let in_flight = self.in_flight.begin(client_id);
-        self.publish_tasks.spawn(tokio::time::timeout(PUBLISH_DELAY_MAX, async move {
+        let ordered = tokio::time::timeout(PUBLISH_DELAY_MAX, async move {
             let mut delay = FIRST_RETRY_DELAY;
             for (mut state, session) in waiting {
                 while let Some(next) = session.unordered_qos_0(Some(state)) {
@@ -41,7 +44,12 @@ impl Wills {
                 }
             }
             drop(in_flight);
-        }));
+        });
+        self.publish_tasks.spawn(async move {
+            if ordered.await.is_err() {
+                OrderWait::WillBarrier.record_timeout();
+            }
+        });
     }
 
     /// Sends a marker message to the nodes of a will's subscribers, and returns when no later message can overtake the
@@ -64,6 +72,8 @@ impl Wills {
             }
             tokio::time::sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt)).await;
         }
+
+        OrderWait::WillBarrier.record_timeout();
     }
 
     /// Returns false if a node has rejected the marker, because the will could still be overtaken there.

@@ -1,7 +1,7 @@
 //! Flushes a will on the nodes that had no subscriber for it at the CONNECT, when they are about to receive a message of
 //! the new connection. A node that lags behind the feed could otherwise deliver "online" and then the old will.
 
-use crate::wills::progress::WillProgress;
+use crate::{order_timeouts::OrderWait, wills::progress::WillProgress};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::{WillGuard, mutants::Mutant};
@@ -106,6 +106,9 @@ impl WillGuard for FlushGuard {
                 self.record_flushed(&nodes, self.through);
             } else {
                 self.let_other_topics_pass();
+            }
+            if !is_flushed && !is_will_topic {
+                OrderWait::WillBeforePublish.record_timeout();
             }
             is_flushed || !is_will_topic
         }))

@@ -9,12 +9,15 @@
 //! A node that reads whole feeds remembers the due wills, and waits for all nodes. With filtered feeds, the claim reports
 //! the wills, and only the nodes involved in them are awaited; `wills/guard.rs` and `wills/catch_up.rs` cover the others.
 
-use crate::wills::{
-    Wills,
-    guard::{FlushGuard, OTHER_TOPICS_DELAY_MAX, PUBLISH_DELAY_MAX},
-    pending::{DueWill, PendingWills},
-    progress::FLUSH_TIMEOUT,
-    takeover::UnconfirmedWills,
+use crate::{
+    order_timeouts::OrderWait,
+    wills::{
+        Wills,
+        guard::{FlushGuard, OTHER_TOPICS_DELAY_MAX, PUBLISH_DELAY_MAX},
+        pending::{DueWill, PendingWills},
+        progress::FLUSH_TIMEOUT,
+        takeover::UnconfirmedWills,
+    },
 };
 use futures_util::future::{BoxFuture, join_all};
 use rollcall_contracts::{ClaimGranted, WillGuard, WillRecipients, mutants::Mutant};
@@ -216,6 +219,9 @@ impl Wills {
             // Boxed, because most CONNECTs do not need this future.
             is_late = timeout(CONNACK_DELAY_MAX, Box::pin(self.wait_until_published(&wills))).await.is_err();
         }
+        if is_late {
+            OrderWait::WillBeforeConnack.record_timeout();
+        }
         wills.are_published.store(!is_late, Ordering::Relaxed);
 
         if is_late || wills.unconfirmed.is_some() { Some(Arc::new(wills)) } else { None }
@@ -299,6 +305,9 @@ impl Wills {
             };
 
             let is_in_time = timeout_at(deadline, wait).await.is_ok();
+            if !is_in_time && !is_will_topic {
+                OrderWait::WillBeforePublish.record_timeout();
+            }
             is_in_time || !is_will_topic
         }))
     }

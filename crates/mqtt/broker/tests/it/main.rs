@@ -11,6 +11,7 @@ mod fakes;
 mod keeping;
 mod limits;
 mod messages;
+mod order_timeouts;
 mod overload;
 mod pair;
 mod reconciling;

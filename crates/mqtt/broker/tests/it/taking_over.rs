@@ -1,6 +1,9 @@
 //! One owner per client id, and nobody's end touches another's connection.
 
-use crate::world::{World, id, next, poll};
+use crate::{
+    order_timeouts::OrderTimeouts,
+    world::{World, id, next, poll},
+};
 use rollcall_broker::ConnectionCommand;
 use rollcall_contracts::{ClaimEndListener, ClaimEndReason};
 use rollcall_session::CloseReason;
@@ -131,4 +134,17 @@ async fn a_failed_claim_leaves_the_old_connection_alone() {
     world.refused("a").await;
     assert!(old.connection().may_send());
     assert_eq!(next(old.connection()), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_that_stops_waiting_for_the_old_connection_is_counted() {
+    let timeouts = OrderTimeouts::record();
+    let world = World::default();
+    let _idle = world.connect("a").await;
+    let stuck = world.connect("a").await;
+    assert_eq!(timeouts.count("takeover"), 0);
+
+    stuck.record_waiting_disconnect();
+    let _new = world.connect("a").await;
+    assert_eq!(timeouts.count("takeover"), 1);
 }

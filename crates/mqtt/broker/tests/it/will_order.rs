@@ -2,6 +2,7 @@
 
 use crate::{
     messages::inbox_group::{FakeInboxes, node_with, subscribe_in_inbox},
+    order_timeouts::OrderTimeouts,
     pair::{OLD, Pair},
     world::{World, arrived, id, message_at, request},
 };
@@ -76,6 +77,7 @@ fn entry(epoch: u64) -> FeedEntry {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_publish_waits_for_a_node_that_lags_and_no_timeout_lets_it_pass() {
+    let timeouts = OrderTimeouts::record();
     let pair = Pair::connected();
     pair.new.broker.wills.record_remote_takeover(PartitionId(0), &entry(1), &message_at("offline", QoS::AtLeastOnce));
     assert!(!pair.new.connect("plug").await.will_wait("offline").unwrap().await);
@@ -83,10 +85,13 @@ async fn the_first_publish_waits_for_a_node_that_lags_and_no_timeout_lets_it_pas
     assert!(timeout(Duration::from_secs(10), &mut wait).await.is_err());
     pair.old.broker.wills.record_progress(PartitionId(0), FeedPosition::end_of_entry(POSITION.index));
     assert!(wait.await);
+    assert_eq!(timeouts.count("will_before_connack"), 2);
+    assert_eq!(timeouts.count("will_before_publish"), 0, "no message has passed the will");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_will_from_before_the_start_is_awaited_until_a_silent_node_is_fenced() {
+    let timeouts = OrderTimeouts::record();
     let pair = Pair::with_silent_peer(Extensions::default());
     pair.new.store.has_feed.store(true, Ordering::SeqCst);
     pair.new.broker.wills.record_unread(PartitionId(0), POSITION);
@@ -96,6 +101,7 @@ async fn a_will_from_before_the_start_is_awaited_until_a_silent_node_is_fenced()
     let held = pair.new.broker.connector.connect(request, SocketAddr::from(([127, 0, 0, 1], 1))).await.unwrap();
     assert!(held.will_wait("telemetry").unwrap().await);
     assert!(held.will_wait("telemetry").is_none(), "other topics wait only once");
+    assert_eq!(timeouts.count("will_before_publish"), 1);
     let mut wait = held.will_wait("offline").unwrap();
     assert!(timeout(Duration::from_secs(10), &mut wait).await.is_err());
     pair.links.fenced.store(true, Ordering::SeqCst);
@@ -199,6 +205,7 @@ async fn a_will_that_the_claim_could_not_list_is_awaited_on_all_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_later_recipient_delays_other_topics_once_and_fails_the_wills_topic() {
+    let timeouts = OrderTimeouts::record();
     let qos = QoS::AtLeastOnce;
     let will = PreviousWill { position: POSITION, topic: "status".into(), qos, publisher: None, is_recent: true };
     let (pair, held) = connect_with(ClaimHistory { wills: vec![will], ..ClaimHistory::default() }).await;
@@ -211,4 +218,5 @@ async fn a_silent_later_recipient_delays_other_topics_once_and_fails_the_wills_t
             pair.new.broker.publisher.publish(held.connection(), &message_at(topic, qos), None).outcome().await;
         assert_eq!((start.elapsed().as_secs(), outcome == PublishOutcome::Failed), (seconds, fails), "{topic}");
     }
+    assert_eq!(timeouts.count("will_before_publish"), 1);
 }

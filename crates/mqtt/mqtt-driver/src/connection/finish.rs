@@ -11,7 +11,7 @@ use crate::{
     refused::{self, ConnectFailure},
     transport::Transport,
 };
-use rollcall_broker::{Broker, Connection, HeldClaim, PublishProgress};
+use rollcall_broker::{Broker, Connection, HeldClaim, OrderWait, PublishProgress};
 use rollcall_contracts::mutants::Mutant;
 use rollcall_session::{DisconnectPacket, DisconnectPlan, PublishOutcome};
 use rollcall_types::DisconnectReason;
@@ -176,7 +176,11 @@ impl<T: Transport> Engine<T> {
         };
         tokio::select! {
             biased;
-            _ = timeout(Duration::from_millis(DRAIN_STALL_TIMEOUT_MS), stored) => {}
+            result = timeout(Duration::from_millis(DRAIN_STALL_TIMEOUT_MS), stored) => {
+                if result.is_err() {
+                    OrderWait::MessagesBeforeClose.record_timeout();
+                }
+            }
             () = close_requested => {}
             () = self.closing.wait() => {}
         }
@@ -201,7 +205,11 @@ impl<T: Transport> Engine<T> {
                 biased;
                 () = self.closing.wait() => {}
                 // After a timeout the release continues in the background.
-                _ = timeout(RELEASE_TIMEOUT, released) => {}
+                result = timeout(RELEASE_TIMEOUT, released) => {
+                    if result.is_err() {
+                        OrderWait::ReleaseBeforeClose.record_timeout();
+                    }
+                }
             }
         }
     }

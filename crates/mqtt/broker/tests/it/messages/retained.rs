@@ -2,15 +2,17 @@
 
 use crate::{
     fakes::FakeRetained,
+    order_timeouts::OrderTimeouts,
     world::{World, arrived, message, now, requested, topics},
 };
-use rollcall_broker::{BrokerConfig, Extensions, PublishProgress};
+use rollcall_broker::{BrokerConfig, Extensions, PublishProgress, RetainedWait};
 use rollcall_contracts::{ClaimEndListener, ClaimEndReason, DeliveryTarget, RetainError};
 use rollcall_session::{Delivery, PublishOutcome, RequestedSubscription};
-use rollcall_types::{Message, PartitionId, QoS};
+use rollcall_types::{BootTime, Message, PartitionId, QoS};
 use std::{
     num::NonZeroU32,
     sync::{Arc, atomic::Ordering},
+    task::Waker,
 };
 use tokio::task::JoinSet;
 
@@ -217,6 +219,7 @@ async fn stalled_clients_do_not_block_retained_delivery_to_others() {
 
 #[tokio::test]
 async fn live_messages_wait_only_briefly_for_an_unresponsive_retained_store() {
+    let timeouts = OrderTimeouts::record();
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.failures.store(usize::MAX, Ordering::SeqCst);
     let a = world.connect("a").await;
@@ -226,7 +229,25 @@ async fn live_messages_wait_only_briefly_for_an_unresponsive_retained_store() {
         world.publish(a.connection(), &message("t"));
     }
     assert_eq!(topics(a.connection()), [""; 0]);
+    assert_eq!(timeouts.count("retained_before_live"), 0);
     arrived(a.connection(), 3).await;
+    assert_eq!(timeouts.count("retained_before_live"), 1);
+}
+
+#[tokio::test]
+async fn a_request_that_stops_waiting_for_retained_messages_is_counted_once() {
+    let timeouts = OrderTimeouts::record();
+    let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
+    store.failures.store(usize::MAX, Ordering::SeqCst);
+    let client = world.connect("a").await;
+    world.subscribe_for_retained(&client, None, "t");
+
+    let wait = RetainedWait { timeout_ms: 100, waiting_since: BootTime(0) };
+    for (now_ms, must_wait, count) in [(99, true, 0), (100, false, 1), (101, false, 1)] {
+        let deadline = client.connection().check_retained_wait(wait, Waker::noop(), BootTime(now_ms));
+        assert_eq!(deadline.is_some(), must_wait, "at {now_ms} ms");
+        assert_eq!(timeouts.count("retained_before_request"), count, "at {now_ms} ms");
+    }
 }
 
 #[tokio::test]
