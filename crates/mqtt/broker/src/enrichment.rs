@@ -71,6 +71,8 @@ impl Enricher {
         will
     }
 
+    /// Returns the message's properties with those of the device identity and the rules added, or `None` if nothing
+    /// applies.
     fn new_properties(
         &self,
         client_id: &ClientId,
@@ -78,22 +80,26 @@ impl Enricher {
         message: &Message,
         id: Option<MessageId>,
     ) -> Option<MessageProperties> {
-        let of_device = account.device_properties.as_deref().filter(|added| !added.is_empty()).map(|added| {
-            let mut properties = message.properties.clone();
-            properties.user.extend_from_slice(added);
-            properties
-        });
+        let with_device_properties =
+            account.device_properties.as_deref().filter(|added| !added.is_empty()).map(|added| {
+                let mut properties = message.properties.clone();
+                properties.user.extend_from_slice(added);
+                properties
+            });
+
         let rules = self.rules.load();
         if rules.is_empty() {
-            return of_device;
+            return with_device_properties;
         }
+
         let Envelope { id, client_id, username } = self.envelope(client_id, account, id);
         let client =
             ClientInfo { client_id: client_id.as_str(), username, certificate: account.certificate.as_deref() };
-        let published = of_device.as_ref().unwrap_or(&message.properties);
+        let published = with_device_properties.as_ref().unwrap_or(&message.properties);
         let Some(properties) = rules.apply(client, &message.topic, published, &mut || id.to_string()) else {
-            return of_device;
+            return with_device_properties;
         };
+
         self.metrics.messages_enhanced.increment(1);
         Some(properties)
     }

@@ -48,7 +48,7 @@ impl LocalRoutes {
     /// Returns the current version, unless all peers have acknowledged it.
     pub(crate) fn unacknowledged_version(&self) -> Option<RoutesVersion> {
         let version = RoutesVersion { peers: self.peers_version, sequence: self.routes.digest().sequence };
-        Some(version).filter(|version| self.acknowledged != Some(*version))
+        if self.acknowledged == Some(version) { None } else { Some(version) }
     }
 
     pub(crate) fn record_acknowledged(&mut self, version: RoutesVersion) {
@@ -58,13 +58,20 @@ impl LocalRoutes {
     /// Returns true if all peers of that time have acknowledged a subscription's route in this incarnation. A peer
     /// that started later forwards every message until it has a snapshot, which includes the route.
     pub(crate) fn is_acknowledged(&self, filter: &str, pattern: Option<&IdPattern>) -> bool {
-        let key = pattern.filter(|_| !self.is_summarized(filter)).map(IdPattern::route_key);
-        if key.is_some() && Mutant::PatternNotAwaited.is_on() {
+        let pattern_key = match pattern {
+            Some(pattern) if !self.is_summarized(filter) => Some(pattern.route_key()),
+            _ => None,
+        };
+        if pattern_key.is_some() && Mutant::PatternNotAwaited.is_on() {
             return true;
         }
-        let required = self.routes.widened_at(key.as_deref().unwrap_or(announced_filter(&self.summaries, filter)));
-        let acknowledged = self.acknowledged.filter(|version| version.peers > self.peers_version_at_start);
-        acknowledged.zip(required).is_some_and(|(version, required)| version.sequence >= required)
+
+        // The peers must have acknowledged the change that last added or widened the route.
+        let route = pattern_key.as_deref().unwrap_or(announced_filter(&self.summaries, filter));
+        let Some(required_sequence) = self.routes.widened_at(route) else { return false };
+        let Some(acknowledged) = self.acknowledged else { return false };
+
+        acknowledged.peers > self.peers_version_at_start && acknowledged.sequence >= required_sequence
     }
 
     /// Requires new acknowledgements from all peers, because the membership may have changed.

@@ -72,13 +72,20 @@ impl OwnerLinks for MeshOwnerLinks {
             .ok_or_else(|| CallError::Unreachable(format!("no member is named {}", node.0)))?;
         let to_client =
             PointToPointRequest { client_id: client_id.as_str().to_owned(), epoch, message: Message::clone(&message) };
-        // A QoS 0 message is never retried, so it needs no number for deduplication. Only ids have the highest bit.
-        let number = id.or_else(|| (message.qos > QoS::AtMostOnce).then(|| rand::random::<u64>() >> 1));
-        let asked_max = if number.is_some() { SEND_ATTEMPTS_MAX } else { 1 };
+
+        // The owner recognizes a retry by this number. A QoS 0 message is never retried, so it needs none. A random
+        // number leaves the highest bit clear, which only the ids of wills and republished messages have.
+        let number = match id {
+            Some(id) => Some(id),
+            None if message.qos > QoS::AtMostOnce => Some(rand::random::<u64>() >> 1),
+            None => None,
+        };
+        let attempts_max = if number.is_some() { SEND_ATTEMPTS_MAX } else { 1 };
+
         let request = payload::encode_with_tail(&to_client, number.as_ref());
         let request = Bytes::from(request.map_err(|e| CallError::Refused(e.to_string()))?);
-        let ask = || self.0.mesh().call(owner, Kind::PointToPoint as u32, 0, 0, request.clone(), SEND_TIMEOUT);
-        payload::decode(&retry_while_unknown(asked_max, ask).await?).map_err(|e| CallError::Refused(e.to_string()))
+        let call = || self.0.mesh().call(owner, Kind::PointToPoint as u32, 0, 0, request.clone(), SEND_TIMEOUT);
+        payload::decode(&retry_while_unknown(attempts_max, call).await?).map_err(|e| CallError::Refused(e.to_string()))
     }
 
     async fn change_keep_alive(
@@ -110,16 +117,16 @@ impl OwnerLinks for MeshOwnerLinks {
 
 /// Retries a call while it is unknown whether the peer handled it. If a retry then fails without being sent, the
 /// outcome remains unknown, because the peer may have handled an earlier attempt.
-async fn retry_while_unknown<F>(asked_max: u32, ask: impl Fn() -> F) -> Result<Bytes, CallError>
+async fn retry_while_unknown<F>(attempts_max: u32, call: impl Fn() -> F) -> Result<Bytes, CallError>
 where
     F: Future<Output = Result<Bytes, CallError>>,
 {
     let mut unknown = None;
-    for _ in 0..asked_max {
-        match ask().await {
+    for _ in 0..attempts_max {
+        match call().await {
             Err(error @ CallError::Unknown(_)) => unknown = Some(error),
             Err(_) if unknown.is_some() => break,
-            known => return known,
+            result => return result,
         }
     }
     Err(unknown.unwrap_or(CallError::Full))
@@ -131,22 +138,23 @@ pub async fn handle_point_to_point(point_to_point: &PointToPoint, request: &[u8]
     let (to_client, number): (PointToPointRequest, Option<u64>) =
         payload::decode_with_tail(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&to_client.client_id).map_err(|e| e.to_string())?;
-    let taken = point_to_point.deliver_locally(&client_id, to_client.epoch, &Arc::new(to_client.message), number).await;
-    payload::encode(&taken).map(Bytes::from).map_err(|e| e.to_string())
+    let is_queued =
+        point_to_point.deliver_locally(&client_id, to_client.epoch, &Arc::new(to_client.message), number).await;
+    payload::encode(&is_queued).map(Bytes::from).map_err(|e| e.to_string())
 }
 
 /// Handles a peer's request to change the keep-alive of a local client.
 pub async fn handle_keep_alive_change(data_plane: &HttpDataPlane, request: &[u8]) -> Result<Bytes, String> {
     let change: KeepAliveChange = payload::decode(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&change.client_id).map_err(|e| e.to_string())?;
-    let answer = match data_plane.change_local_keep_alive(&client_id, change.epoch, change.keep_alive_s).await {
+    let response = match data_plane.change_local_keep_alive(&client_id, change.epoch, change.keep_alive_s).await {
         Ok(()) => KeepAliveResponse::Changed,
         Err(KeepAliveError::NotConnected) => KeepAliveResponse::NotHere,
         Err(KeepAliveError::Disabled) => KeepAliveResponse::Off,
         Err(KeepAliveError::Unavailable { may_have_happened: true }) => KeepAliveResponse::Unknown,
         Err(KeepAliveError::LookupFailed(_) | KeepAliveError::Unavailable { .. }) => KeepAliveResponse::NotNow,
     };
-    payload::encode(&answer).map(Bytes::from).map_err(|e| e.to_string())
+    payload::encode(&response).map(Bytes::from).map_err(|e| e.to_string())
 }
 
 #[cfg(test)]

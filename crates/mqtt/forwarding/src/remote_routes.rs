@@ -72,14 +72,12 @@ impl RemoteRoutes {
 
     /// Updates the other members and this node's incarnation. Streams to the live members must already exist.
     pub(crate) fn set_members(&mut self, me: Incarnation, members: &BTreeMap<NodeId, MemberLiveness>) {
-        let alive = members
-            .iter()
-            .map(|(node, standing)| (*node, standing.alive.then_some(standing.last_incarnation)))
-            .collect();
+        let alive =
+            members.iter().map(|(node, member)| (*node, member.alive.then_some(member.last_incarnation))).collect();
         self.routes.set_peers(&alive);
-        for (node, standing) in members {
-            if !standing.alive {
-                self.routes.fence(*node, standing.last_incarnation);
+        for (node, member) in members {
+            if !member.alive {
+                self.routes.fence(*node, member.last_incarnation);
             }
         }
         self.members.clone_from(members);
@@ -138,7 +136,8 @@ impl RemoteRoutes {
         plan
     }
 
-    /// Sets `preferred_turn` if the shared subscription has a member that is passed over.
+    /// Selects the destination of a shared subscription, and avoids overloaded members if their loads are known. Sets
+    /// `preferred_turn` if a member is passed over.
     fn choose_by_load(
         &self,
         key: &str,
@@ -191,72 +190,93 @@ impl RemoteRoutes {
 
     /// Like `fan_out`, for an event about one client. The client id determines which node or inbox group receives
     /// the event for each shared subscription, so all nodes that know the same members select the same one.
-    pub(crate) fn event_fan_out(&self, matches: &RouteMatches, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
-        let of = Affinity::of(about.as_str());
-        let member = || MemberChoice::ByHash(hash_of_client(about.as_str()));
+    pub(crate) fn event_fan_out(
+        &self,
+        matches: &RouteMatches,
+        topic: &str,
+        client_id: &ClientId,
+        me: NodeId,
+    ) -> FanOut {
+        let affinity = Affinity::affinity(client_id.as_str());
+        let member = || MemberChoice::ByHash(hash_of_client(client_id.as_str()));
         self.fan_out_with(
             matches,
             topic,
             QoS::AtLeastOnce,
             0,
-            |group| self.routes.choose_by_affinity(group, of, me),
+            |group| self.routes.choose_by_affinity(group, affinity, me),
             member,
         )
     }
 
+    /// Builds the plan from the matching routes. `choose` selects the destination of a shared subscription, and
+    /// `member` how an inbox group selects among its members.
     fn fan_out_with(
         &self,
-        interested: &RouteMatches,
+        matches: &RouteMatches,
         topic: &str,
         qos: QoS,
         client_hash: u64,
         choose: impl Fn(&str) -> Option<Destination>,
         member: impl Fn() -> MemberChoice,
     ) -> FanOut {
-        let has_inboxes = !interested.inboxes.is_empty() || !interested.inbox_conditions.is_empty();
-        if interested.nodes.is_empty() && interested.groups.is_empty() && !has_inboxes {
+        let has_inboxes = !matches.inboxes.is_empty() || !matches.inbox_conditions.is_empty();
+        if matches.nodes.is_empty() && matches.groups.is_empty() && !has_inboxes {
             return FanOut::local_only();
         }
+
+        // Every node and inbox group with a non-shared subscriber gets the message.
         let mut local = NodeDelivery { client_hash, ..NodeDelivery::all_subscribers() };
         // Not a map, whose first node is large enough to take the allocator's slow path for every message.
-        let mut peers: Vec<_> = interested.nodes.iter().map(|node| (*node, NodeDelivery::plain())).collect();
+        let mut peers: Vec<_> = matches.nodes.iter().map(|node| (*node, NodeDelivery::plain())).collect();
         let plain = |group: &InboxGroup| (*group, Recipients { plain: true, ..Recipients::default() });
-        let mut inboxes: Vec<_> = interested.inboxes.iter().map(plain).collect();
-        for (group, condition) in interested.inbox_conditions.keys() {
+        let mut inboxes: Vec<_> = matches.inboxes.iter().map(plain).collect();
+        for (group, condition) in matches.inbox_conditions.keys() {
             let recipients = recipients_entry(&mut inboxes, *group);
             recipients.plain = true;
             recipients.conditions.push(*condition);
         }
-        for group in &interested.groups {
+
+        // Each shared subscription goes to one destination. If that is not this node, its local members are excluded.
+        for group in &matches.groups {
             match choose(group) {
                 Some(Destination::Local) => local.groups.push(group.clone()),
                 Some(Destination::Peer(node)) => {
                     local.except.get_or_insert_default().push(group.clone());
-                    let part = peer_entry(&mut peers, node, NodeDelivery::none);
-                    part.groups.push(group.clone());
-                    part.client_hash = client_hash;
+                    let delivery = peer_entry(&mut peers, node, NodeDelivery::none);
+                    delivery.groups.push(group.clone());
+                    delivery.client_hash = client_hash;
                 }
-                Some(Destination::Inboxes(home)) => {
+                Some(Destination::Inboxes(inbox_group)) => {
                     local.except.get_or_insert_default().push(group.clone());
-                    let recipients = recipients_entry(&mut inboxes, home);
+                    let recipients = recipients_entry(&mut inboxes, inbox_group);
                     recipients.shared.push(group.clone());
                     recipients.choice = member();
                 }
                 None => {}
             }
         }
+
+        // Each inbox group learns which version of its routes this plan is based on.
         for (group, recipients) in &mut inboxes {
-            recipients.routes_index = interested.inbox_indexes.get(group).copied().unwrap_or_default();
+            recipients.routes_index = matches.inbox_indexes.get(group).copied().unwrap_or_default();
         }
-        for &node in &interested.unannounced {
-            let own = self.routes.matching_local_groups(topic, qos).filter(|own| !interested.groups.contains(*own));
-            let except = own.chain(&interested.groups).cloned().collect();
-            let part = peer_entry(&mut peers, node, NodeDelivery::plain);
-            (part.except, part.client_hash) = (Some(except), client_hash);
+
+        // A peer whose routes are unknown serves all its shared subscriptions, except those that are known here.
+        for &node in &matches.unannounced {
+            let local_groups = self
+                .routes
+                .matching_local_groups(topic, qos)
+                .filter(|local_group| !matches.groups.contains(*local_group));
+            let except = local_groups.chain(&matches.groups).cloned().collect();
+            let delivery = peer_entry(&mut peers, node, NodeDelivery::plain);
+            delivery.except = Some(except);
+            delivery.client_hash = client_hash;
         }
         FanOut { local, peers, inboxes, routes_version: None }
     }
 
+    /// Returns the nodes and inbox groups that may deliver a will of this client.
     pub(crate) fn will_recipients(&self, topic: &str, client_id: &ClientId) -> WillRecipients {
         // Every route of a node matches QoS 0, and every route of an inbox group matches QoS 1.
         let direct = self.routes.matching_routes_unresolved(topic, QoS::AtMostOnce);
@@ -361,10 +381,10 @@ impl RemoteRoutes {
     fn update_if_current(
         &mut self,
         from: NodeId,
-        of: Incarnation,
+        incarnation: Incarnation,
         update: impl FnOnce(&mut PeerRoutes) -> UpdateOutcome,
     ) -> ItemOutcome {
-        match self.incarnation_status(from, of) {
+        match self.incarnation_status(from, incarnation) {
             IncarnationStatus::Current => {}
             IncarnationStatus::NotYetKnown => return ItemOutcome::Restart,
             IncarnationStatus::Stale => return ItemOutcome::Accepted,
@@ -381,11 +401,11 @@ impl RemoteRoutes {
         matches!(self.incarnation_status(node, incarnation), IncarnationStatus::Stale)
     }
 
-    fn incarnation_status(&self, from: NodeId, of: Incarnation) -> IncarnationStatus {
+    fn incarnation_status(&self, from: NodeId, incarnation: Incarnation) -> IncarnationStatus {
         match self.members.get(&from) {
             None => IncarnationStatus::NotYetKnown,
-            Some(standing) if of > standing.last_incarnation => IncarnationStatus::NotYetKnown,
-            Some(standing) if of < standing.last_incarnation || !standing.alive => IncarnationStatus::Stale,
+            Some(member) if incarnation > member.last_incarnation => IncarnationStatus::NotYetKnown,
+            Some(member) if incarnation < member.last_incarnation || !member.alive => IncarnationStatus::Stale,
             Some(_) => IncarnationStatus::Current,
         }
     }
@@ -393,11 +413,11 @@ impl RemoteRoutes {
 
 /// Returns the group's entry in a list sorted by group, and inserts one if it is missing.
 fn recipients_entry(inboxes: &mut Vec<(InboxGroup, Recipients)>, group: InboxGroup) -> &mut Recipients {
-    let place = inboxes.binary_search_by_key(&group, |(group, _)| *group).unwrap_or_else(|place| {
-        inboxes.insert(place, (group, Recipients::default()));
-        place
+    let index = inboxes.binary_search_by_key(&group, |(group, _)| *group).unwrap_or_else(|index| {
+        inboxes.insert(index, (group, Recipients::default()));
+        index
     });
-    &mut inboxes[place].1
+    &mut inboxes[index].1
 }
 
 /// Returns a node's part in a list that is sorted by node, and inserts it if it is missing.
@@ -423,7 +443,7 @@ impl RemoteRoutes {
         self.fan_out(&self.matching_routes(topic, qos), topic, qos, client_hash)
     }
 
-    pub(crate) fn plan_event_fan_out(&self, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
-        self.event_fan_out(&self.matching_routes(topic, QoS::AtLeastOnce), topic, about, me)
+    pub(crate) fn plan_event_fan_out(&self, topic: &str, client_id: &ClientId, me: NodeId) -> FanOut {
+        self.event_fan_out(&self.matching_routes(topic, QoS::AtLeastOnce), topic, client_id, me)
     }
 }

@@ -30,8 +30,8 @@ impl EncodedMessage {
     /// `common` has the fields that are equal for all peers. Returns `None` if the message cannot be encoded.
     pub(crate) fn encode(message: &Message, common: &NodeDelivery) -> Option<Self> {
         let (publisher, tentative) = (common.publisher.clone(), common.is_tentative);
-        let room = message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES;
-        match payload::encode_with_capacity(message, room) {
+        let capacity = message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES;
+        match payload::encode_with_capacity(message, capacity) {
             Ok(bytes) => Some(EncodedMessage { message: bytes, publisher, tentative, shared_item: OnceLock::new() }),
             Err(error) => {
                 tracing::error!(%error, "failed to encode a message for forwarding");
@@ -41,27 +41,31 @@ impl EncodedMessage {
     }
 
     /// Returns the bytes to forward to one peer: the message, and which of the peer's subscribers receive it.
-    pub(crate) fn item_for(&self, part: &NodeDelivery) -> Bytes {
-        if matches!(part, NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, will_incarnation: None, .. })
-            && part.groups.is_empty()
+    pub(crate) fn item_for(&self, recipients: &NodeDelivery) -> Bytes {
+        // Most messages go to all non-shared subscribers of the peer, and to no others.
+        if matches!(
+            recipients,
+            NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, will_incarnation: None, .. }
+        ) && recipients.groups.is_empty()
         {
-            return match self.message.len() <= COPIED_BYTES_MAX {
-                true => self.plain_item(),
-                false => self.shared_item.get_or_init(|| self.plain_item()).clone(),
-            };
+            if self.message.len() <= COPIED_BYTES_MAX {
+                return self.plain_item();
+            }
+            return self.shared_item.get_or_init(|| self.plain_item()).clone();
         }
+
         let texts = |texts: &[Arc<str>]| texts.iter().map(|text| text.as_ref().to_owned()).collect();
         let partial = PartialMessage {
             message: Bytes::copy_from_slice(&self.message),
-            plain: part.plain,
-            groups: texts(&part.groups),
-            other_groups: part.except.is_some(),
-            except: texts(part.except.as_deref().unwrap_or_default()),
-            client_hash: part.client_hash,
-            id: part.id,
+            plain: recipients.plain,
+            groups: texts(&recipients.groups),
+            other_groups: recipients.except.is_some(),
+            except: texts(recipients.except.as_deref().unwrap_or_default()),
+            client_hash: recipients.client_hash,
+            id: recipients.id,
         };
         let (publisher, tentative) = (Bytes::copy_from_slice(self.publisher()), self.tentative);
-        let will_incarnation = part.will_incarnation.unwrap_or_default().0;
+        let will_incarnation = recipients.will_incarnation.unwrap_or_default().0;
         Bytes::from(
             StreamItem { item: Some(Item::Partial(partial)), publisher, tentative, will_incarnation }.encode_to_vec(),
         )
@@ -92,9 +96,10 @@ impl EncodedMessage {
 
 /// Encodes the response that lists the shared subscriptions that this node could not serve, and whether it rejected the
 /// publish.
-pub(crate) fn encode_not_served(part: &NodeDelivery, unserved: &[Arc<str>], rejected: bool) -> Bytes {
-    let failed = |(place, group)| unserved.contains(group).then(|| u32::try_from(place).ok()).flatten();
-    let groups = part.groups.iter().enumerate().filter_map(failed).collect();
+pub(crate) fn encode_not_served(recipients: &NodeDelivery, unserved: &[Arc<str>], rejected: bool) -> Bytes {
+    // The response names each shared subscription by its index in the request.
+    let failed = recipients.groups.iter().enumerate().filter(|(_, group)| unserved.contains(group));
+    let groups = failed.filter_map(|(index, _)| u32::try_from(index).ok()).collect();
     Bytes::from(NotServed { groups, rejected, unmatched: false }.encode_to_vec())
 }
 
@@ -104,29 +109,29 @@ pub(crate) fn encode_unmatched() -> Bytes {
 }
 
 /// Returns true if a peer's response reports that no subscription matched.
-pub(crate) fn is_unmatched(answer: &Bytes) -> bool {
-    !answer.is_empty() && NotServed::decode(answer.clone()).is_ok_and(|answer| answer.unmatched)
+pub(crate) fn is_unmatched(response: &Bytes) -> bool {
+    !response.is_empty() && NotServed::decode(response.clone()).is_ok_and(|response| response.unmatched)
 }
 
 /// Returns true if a peer's response rejects the publish.
-pub(crate) fn is_rejection(answer: &Bytes) -> bool {
-    !answer.is_empty() && NotServed::decode(answer.clone()).is_ok_and(|answer| answer.rejected)
+pub(crate) fn is_rejection(response: &Bytes) -> bool {
+    !response.is_empty() && NotServed::decode(response.clone()).is_ok_and(|response| response.rejected)
 }
 
 /// Returns the shared subscriptions that a peer failed to serve. Without a response (the peer is no longer live),
 /// returns all of them.
-pub(crate) fn failed_groups(part: NodeDelivery, answer: Option<&Bytes>) -> Vec<Arc<str>> {
-    let Some(answer) = answer else { return part.groups };
-    if answer.is_empty() {
+pub(crate) fn failed_groups(recipients: NodeDelivery, response: Option<&Bytes>) -> Vec<Arc<str>> {
+    let Some(response) = response else { return recipients.groups };
+    if response.is_empty() {
         return Vec::new();
     }
-    match NotServed::decode(answer.clone()) {
+    match NotServed::decode(response.clone()) {
         Ok(failed) => {
-            let group = |place: u32| part.groups.get(usize::try_from(place).ok()?).cloned();
+            let group = |index: u32| recipients.groups.get(usize::try_from(index).ok()?).cloned();
             failed.groups.into_iter().filter_map(group).collect()
         }
         // If the response cannot be decoded, treat all the shared subscriptions as not served.
-        Err(_) => part.groups,
+        Err(_) => recipients.groups,
     }
 }
 

@@ -93,19 +93,23 @@ impl StoredPasswords {
     /// renewed only if the user has the same password hash and was not deleted in between.
     pub(crate) fn cached(&self, key: &CacheKey) -> Option<Arc<Account>> {
         let version = self.users.version();
-        let if_current = |entry: &VerifiedCredential| (entry.version == version).then(|| Arc::clone(&entry.account));
-        if let Some(account) = self.cache.get(key, if_current)? {
+        let account_if_current =
+            |entry: &VerifiedCredential| if entry.version == version { Some(Arc::clone(&entry.account)) } else { None };
+        if let Some(account) = self.cache.get(key, account_if_current)? {
             return Some(account);
         }
+
+        // The entry is from an older version. Renew it with the current role, or remove it.
         let entry = self.cache.get(key, VerifiedCredential::clone)?;
         match self.read_user(&entry.account.username) {
             Some(UserSnapshot { user, created_after, .. })
                 if *user.password_hash == *entry.password_hash && created_after == entry.account.created_after =>
             {
                 let role = contract_role(user.role);
-                let account = match entry.account.role == role {
-                    true => entry.account,
-                    false => Arc::new(Account { role, ..Account::clone(&entry.account) }),
+                let account = if entry.account.role == role {
+                    entry.account
+                } else {
+                    Arc::new(Account { role, ..Account::clone(&entry.account) })
                 };
                 self.cache.insert(*key, VerifiedCredential { account: Arc::clone(&account), version, ..entry });
                 Some(account)
@@ -129,27 +133,43 @@ impl StoredPasswords {
         if !self.failures.allows_fast_check(source, username) {
             return FastCheck::NeedsHash;
         }
+
         let verified = self.verifiers.matches(&stored.user, password);
         if verified == Some(true) {
             self.metrics.verifier_logins.increment(1);
             return FastCheck::Correct(self.accept(login, stored));
         }
+
+        // A cheap imported hash is computed on this thread, unless wrong passwords have used up the budget for that.
         let hash = &stored.user.password_hash;
-        let cheap = password::parse_foreign(hash).filter(|hash| hash.cost() == HashCost::Negligible);
-        let cheap = cheap.filter(|_| self.inline_misses.retry_after_s(|| ()).is_none());
-        if cheap.as_ref().is_some_and(|hash| hash.verify(password)) {
-            self.verifiers.offer(&stored.user, password);
-            return FastCheck::Correct(self.accept(login, stored));
-        }
-        if cheap.is_some() {
+        let cheap_hash = match password::parse_foreign(hash) {
+            Some(foreign)
+                if foreign.cost() == HashCost::Negligible && self.inline_misses.retry_after_s(|| ()).is_none() =>
+            {
+                Some(foreign)
+            }
+            _ => None,
+        };
+        if let Some(cheap_hash) = &cheap_hash {
+            if cheap_hash.verify(password) {
+                self.verifiers.offer(&stored.user, password);
+                return FastCheck::Correct(self.accept(login, stored));
+            }
+
             self.inline_misses.charge(());
-        }
-        if cheap.is_some() || verified.is_some() {
             self.failures.record_fast_check_miss(source, username);
+            return FastCheck::Wrong;
         }
-        // Other schemes, such as bcrypt, accept several passwords, of which the verifier knows only one.
-        let is_wrong = cheap.is_some() || (verified.is_some() && password::has_native_parameters(hash));
-        if is_wrong { FastCheck::Wrong } else { FastCheck::NeedsHash }
+
+        // Without a verifier, nothing has been checked yet.
+        if verified.is_none() {
+            return FastCheck::NeedsHash;
+        }
+
+        // The verifier has rejected the password. That is final only for a native hash: other schemes, such as bcrypt,
+        // accept several passwords, of which the verifier knows only one.
+        self.failures.record_fast_check_miss(source, username);
+        if password::has_native_parameters(hash) { FastCheck::Wrong } else { FastCheck::NeedsHash }
     }
 
     /// Computes the hash, which takes tens of milliseconds. An unknown user costs the same.
@@ -158,6 +178,7 @@ impl StoredPasswords {
         let hash = stored.as_ref().map_or(&self.dummy_hash, |stored| &stored.user.password_hash);
         self.hashes.fetch_add(1, Ordering::Relaxed);
         self.metrics.password_hashes.increment(1);
+
         match (password::verify(login.password, hash), stored) {
             (true, Some(stored)) => {
                 self.verifiers.offer(&stored.user, login.password);
@@ -168,12 +189,14 @@ impl StoredPasswords {
         }
     }
 
+    /// Records a successful login, and caches its credentials.
     fn accept(&self, login: Login<'_>, stored: &UserSnapshot) -> Arc<Account> {
         let UserSnapshot { ref user, version, created_after } = *stored;
         self.metrics.auth_ok.increment(1);
         self.failures.record_success(login.source, login.username);
         self.users.sync_policies();
         self.upgrades.offer(login.username, login.password, &user.password_hash);
+
         let account =
             Arc::new(Account { created_after, ..Account::stored_user(login.username, contract_role(user.role)) });
         let password_hash = Arc::from(&*user.password_hash);

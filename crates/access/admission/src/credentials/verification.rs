@@ -69,17 +69,23 @@ impl LoginQueue {
             let waiters = if class == Class::Http { &self.http_waiters } else { &self.mqtt_waiters };
             let _waiting = waiters.try_acquire().ok()?;
             let key = (login.key, stored.map(|stored| (stored.version, stored.user.password_hash)));
+
             let mut outcome = self.join_or_submit(login, key, class, purpose)?;
             outcome.changed().await.ok()?;
             let (result, delay) = outcome.borrow().clone();
+
+            // A skipped decoy hash is replaced by a delay, so that the rejection takes the usual time.
             if !delay.is_zero() {
                 sleep(delay).await;
             }
             Some(result)
         };
+
         timeout(RESULT_TIMEOUT, result).await.ok().flatten().unwrap_or(AuthenticationResult::Busy)
     }
 
+    /// Returns a receiver for the result of the hash. A login with the same credentials may already have queued it.
+    /// Returns `None` if the queue is full.
     fn join_or_submit(
         &self,
         login: Login<'_>,
@@ -93,6 +99,8 @@ impl LoginQueue {
         if let Some(outcome) = attempts.and_then(|attempts| attempts.get(&key)) {
             return Some(outcome.subscribe());
         }
+
+        // A login that looks like guessing is queued in a class of its own.
         let is_suspect = has_failed || attempts.is_some_and(|attempts| attempts.len() >= ATTEMPTS_PER_NAME_MAX);
         let (outcome, receiver) = watch::channel((AuthenticationResult::Busy, Duration::ZERO));
         let job = HashJob {
@@ -104,11 +112,14 @@ impl LoginQueue {
             source: login.source,
             outcome: outcome.clone(),
         };
+
         let class = if is_suspect { Class::Suspect } else { class };
-        self.pool.submit(class, purpose, Box::new(move |disposition| job.run(disposition))).then(|| {
-            in_flight.entry(login.username.to_owned()).or_default().insert(key, outcome);
-            receiver
-        })
+        if !self.pool.submit(class, purpose, Box::new(move |disposition| job.run(disposition))) {
+            return None;
+        }
+
+        in_flight.entry(login.username.to_owned()).or_default().insert(key, outcome);
+        Some(receiver)
     }
 }
 
@@ -120,6 +131,7 @@ impl HashJob {
         let needs_hash = shortcut.is_none();
         let outcome = shortcut.unwrap_or_else(|| (self.passwords.check_hash(login), Duration::ZERO));
         let has_failed = needs_hash && !matches!(outcome.0, AuthenticationResult::Accepted(_));
+
         self.unregister();
         if self.outcome.send(outcome).is_err() && has_failed {
             // No caller is left to count the failure, and disconnecting early must not evade the limit.
@@ -128,6 +140,7 @@ impl HashJob {
         needs_hash
     }
 
+    /// Returns the outcome if the hash need not be computed after all.
     fn outcome_without_hash(&self, disposition: Disposition) -> Option<Outcome> {
         if let Some(account) = self.passwords.cached(&self.key.0) {
             return Some((AuthenticationResult::Accepted(account), Duration::ZERO));
@@ -135,10 +148,13 @@ impl HashJob {
         // The address may have reached its limit during the wait.
         let is_blocked = self.passwords.failures.retry_after_s(self.source, &self.username).is_some();
         let is_unwanted = is_blocked || self.outcome.is_closed();
-        match if is_unwanted { Disposition::Shed } else { disposition } {
+        let disposition = if is_unwanted { Disposition::Shed } else { disposition };
+
+        let user_exists = self.key.1.is_some();
+        match disposition {
             Disposition::Run => None,
             Disposition::Shed => Some((AuthenticationResult::Busy, Duration::ZERO)),
-            Disposition::Skip(delay) if self.key.1.is_some() => Some((AuthenticationResult::Refused, delay)),
+            Disposition::Skip(delay) if user_exists => Some((AuthenticationResult::Refused, delay)),
             Disposition::Skip(delay) => Some((AuthenticationResult::NotApplicable, delay)),
         }
     }

@@ -14,10 +14,10 @@ impl Admission {
     pub(crate) fn authorize_with<R>(
         &self,
         account: &Account,
-        asked: &PermissionRequest<'_>,
+        request: &PermissionRequest<'_>,
         with_verdict: impl FnOnce(bool, &'static str, Option<&str>) -> R,
     ) -> R {
-        self.authorize_under(&self.users.policies(), account, asked, with_verdict)
+        self.authorize_under(&self.users.policies(), account, request, with_verdict)
     }
 
     pub(crate) fn permission_check(&self, policies: &[Policy]) -> PermissionCheck<'_> {
@@ -29,44 +29,49 @@ impl Admission {
         &self,
         policies: &CompiledPolicies,
         account: &Account,
-        asked: &PermissionRequest<'_>,
+        request: &PermissionRequest<'_>,
         with_verdict: impl FnOnce(bool, &'static str, Option<&str>) -> R,
     ) -> R {
         if self.config.conformance {
             // Conformance mode ignores policies, but still allows only the broker to publish under `$events/`,
             // `$rollcall-alerts/` and `$SYS/`.
-            let allowed = asked.action != Action::Pub || !is_reserved(asked.resource);
+            let allowed = request.action != Action::Pub || !is_reserved(request.resource);
             return with_verdict(allowed, "conformance_profile", None);
         }
-        if asked.action == Action::Connect {
+
+        // Block rules and the binding of client ids apply only to a CONNECT, and precede the policies.
+        if request.action == Action::Connect {
             let blocks = self.users.blocks();
             if !blocks.is_empty() {
-                let source = asked.source.to_canonical();
-                let blocking = blocks.find_blocking_rule(asked.client_id, &account.username, source, self.users.now());
+                let source = request.source.to_canonical();
+                let blocking =
+                    blocks.find_blocking_rule(request.client_id, &account.username, source, self.users.now());
                 if let Some(rule) = blocking {
                     return with_verdict(false, BLOCK_RULE, Some(rule));
                 }
             }
-            if !self.satisfies_binding(account, asked.client_id) {
+            if !self.satisfies_binding(account, request.client_id) {
                 return with_verdict(false, "client_id_binding", None);
             }
         }
+
+        // The user's permissions may have been reloaded since the login.
         let refreshed = account.refreshed();
         let account = refreshed.as_deref().unwrap_or(account);
-        let request = AccessRequest {
-            action: asked.action,
-            resource: asked.resource,
-            client_id: asked.client_id,
+        let access_request = AccessRequest {
+            action: request.action,
+            resource: request.resource,
+            client_id: request.client_id,
             username: &account.username,
             role: cluster_role(account.role),
-            ip: asked.source.to_canonical(),
-            qos: asked.qos,
-            retain: asked.retain,
+            ip: request.source.to_canonical(),
+            qos: request.qos,
+            retain: request.retain,
             superuser: account.superuser,
-            credential_rules: account.own_rules.as_deref().map(|rules| rules.for_payload(asked.payload_bytes)),
+            credential_rules: account.own_rules.as_deref().map(|rules| rules.for_payload(request.payload_bytes)),
             certificate: account.certificate.as_deref(),
         };
-        let decision = self.decide(policies, request, account);
+        let decision = self.decide(policies, access_request, account);
         with_verdict(decision.allowed, decision.by.name(), decision.rule)
     }
 
@@ -84,14 +89,19 @@ impl Admission {
             };
             return policies.decide_anonymous(&request, access);
         }
+
         // The user's role matters only for subscriptions to `$` topics. Look the role up again, because it may have
         // changed since the client connected.
         let role_matters = request.action == Action::Sub && request.resource.starts_with('$');
-        let role = match (role_matters, account.origin) {
-            (true, AccountOrigin::StoredUser) => self.users.user(&account.username).map(|user| user.role),
-            _ => None,
-        };
-        policies.decide(&AccessRequest { role: role.unwrap_or(request.role), ..request })
+        let mut role = request.role;
+        if role_matters
+            && account.origin == AccountOrigin::StoredUser
+            && let Some(user) = self.users.user(&account.username)
+        {
+            role = user.role;
+        }
+
+        policies.decide(&AccessRequest { role, ..request })
     }
 
     /// Returns true if the request has no client id, or if the id meets the configured requirement, such as being equal

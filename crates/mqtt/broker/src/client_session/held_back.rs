@@ -43,7 +43,9 @@ impl HeldBackQueue {
         let retained = delivery.message.retain.then(|| delivery.message.clone());
         let result = self.queue.offer(delivery, limits);
 
-        if let Some(message) = retained.filter(|_| result != OfferResult::Full) {
+        if let Some(message) = retained
+            && result != OfferResult::Full
+        {
             self.retained_topics.insert(message.topic.clone());
         }
         result
@@ -63,8 +65,8 @@ impl HeldBackQueue {
     }
 
     /// Returns the size of the held-back messages, measured like the session's queue.
-    pub(crate) fn usage(&self, of_all: bool) -> QueueUsage {
-        self.queue.usage(of_all)
+    pub(crate) fn usage(&self, includes_qos_0: bool) -> QueueUsage {
+        self.queue.usage(includes_qos_0)
     }
 
     pub(crate) fn since(&self) -> Instant {
@@ -146,7 +148,7 @@ impl SupersededTopics {
 
     /// Returns whether a newer message on the topic was queued, or `None` if there were too many topics to track.
     pub(crate) fn contains(&self, topic: &str) -> Option<bool> {
-        let has = self.topics.contains_key(topic);
-        (has || !self.overflowed).then_some(has)
+        let is_tracked = self.topics.contains_key(topic);
+        if is_tracked || !self.overflowed { Some(is_tracked) } else { None }
     }
 }

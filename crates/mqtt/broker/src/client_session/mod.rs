@@ -110,16 +110,17 @@ impl Inner {
 
     /// Removes and returns the session's backpressure state if the queue has emptied enough.
     fn take_relieved_congestion(&mut self) -> Option<Arc<Congestion>> {
-        let spell = self.congestion.as_ref()?;
-        let asked = if spell.includes_qos_0 { CongestionCheck::IncludingQos0 } else { CongestionCheck::ExcludingQos0 };
-        if self.pressure(spell.limits, asked) > 0 { None } else { self.congestion.take() }
+        let congestion = self.congestion.as_ref()?;
+        let check =
+            if congestion.includes_qos_0 { CongestionCheck::IncludingQos0 } else { CongestionCheck::ExcludingQos0 };
+        if self.pressure(congestion.limits, check) > 0 { None } else { self.congestion.take() }
     }
 }
 
 /// Wakes the publishers that wait for the congestion to end. Do not call it while holding the session lock.
-fn end_congestion(spell: Option<Arc<Congestion>>) {
-    if let Some(spell) = spell {
-        spell.end();
+fn end_congestion(congestion: Option<Arc<Congestion>>) {
+    if let Some(congestion) = congestion {
+        congestion.end();
     }
 }
 
@@ -129,7 +130,7 @@ pub(crate) struct SessionClosed;
 
 /// The conditions under which a message is offered to a session.
 #[derive(Clone, Copy)]
-pub(crate) struct OfferTerms {
+pub(crate) struct OfferParams {
     pub(crate) bounds: QueueBounds,
     pub(crate) memory: MemoryLevel,
     /// A client whose last progress was before this time is stalled.
@@ -142,7 +143,7 @@ pub(crate) struct OfferTerms {
 /// What a session did with an offered message.
 pub(crate) struct OfferOutcome {
     pub(crate) result: OfferResult,
-    /// The number of messages that were dropped under [`OfferTerms::drops_oldest`].
+    /// The number of messages that were dropped under [`OfferParams::drops_oldest`].
     pub(crate) dropped_oldest: usize,
     /// True if the node had no memory for a longer queue.
     pub(crate) is_memory_full: bool,
@@ -234,13 +235,13 @@ impl ClientSession {
 
     /// Calls the closure with the session state if `connection` is attached, and with `None` otherwise.
     #[inline]
-    pub(crate) fn with_state<R>(&self, connection: u64, to: impl FnOnce(Option<&mut Session>) -> R) -> R {
+    pub(crate) fn with_state<R>(&self, connection: u64, action: impl FnOnce(Option<&mut Session>) -> R) -> R {
         let mut inner = self.inner.lock();
-        let holds = !inner.ended && inner.connection_number == Some(connection);
-        let result = to(holds.then_some(&mut inner.session));
-        let needs = inner.take_inbox_work();
+        let is_attached = !inner.ended && inner.connection_number == Some(connection);
+        let result = action(is_attached.then_some(&mut inner.session));
+        let inbox_work = inner.take_inbox_work();
         drop(inner);
-        self.schedule_inbox_work(needs);
+        self.schedule_inbox_work(inbox_work);
         result
     }
 
@@ -250,7 +251,7 @@ impl ClientSession {
     pub(crate) fn deliver(
         &self,
         delivery: Delivery,
-        terms: OfferTerms,
+        params: OfferParams,
         now: BootTime,
     ) -> Result<OfferOutcome, SessionClosed> {
         let mut inner = self.inner.lock();
@@ -261,15 +262,16 @@ impl ClientSession {
         let is_blocked = inner.charge_if_blocked(&delivery);
         let is_shared = delivery.group.is_some();
 
-        let (result, dropped_oldest, is_memory_full) = inner.offer_live(delivery, terms, now);
+        let (result, dropped_oldest, is_memory_full) = inner.offer_live(delivery, params, now);
 
+        // A client whose queue was empty has kept up until now.
         if result != OfferResult::Full && inner.waiting_usage().messages <= 1 {
             inner.progress_at = now;
         }
         self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);
         self.has_new_messages.store(true, Ordering::Relaxed);
 
-        let congested = inner.check_congestion(terms.bounds.nominal, terms.congestion_check, now);
+        let congested = inner.check_congestion(params.bounds.nominal, params.congestion_check, now);
 
         // Waking a connection that can send nothing new costs more than the delivery. A member of a shared subscription
         // is woken anyway, because its poll updates its load.
@@ -334,33 +336,35 @@ impl ClientSession {
         inner.session.queue_usage(true) + QueueUsage { messages: inner.session.in_flight_count(), bytes: 0 }
     }
 
-    /// Polls for the next packet to send, if the caller has capacity for one. Counts in `noticed` the expired messages
+    /// Polls for the next packet to send, if the caller has capacity for one. Counts in `stats` the expired messages
     /// and the times that the client's in-flight window was full.
     pub(crate) fn poll_outgoing(
         &self,
         connection: u64,
         cx: &mut Context<'_>,
-        has_room: bool,
+        has_capacity: bool,
         now: BootTime,
-        noticed: &mut PollStats,
+        stats: &mut PollStats,
     ) -> Poll<Outgoing> {
         let mut inner = self.inner.lock();
         if inner.ended || inner.connection_number != Some(connection) {
             return Poll::Pending;
         }
+
+        // Take the next packet. The delay is tracked even if nothing can be sent.
         self.has_new_messages.store(false, Ordering::Relaxed);
-        let next = if has_room { inner.session.next_outgoing(now) } else { None };
+        let next = if has_capacity { inner.session.next_outgoing(now) } else { None };
         let has_unread = inner.inbox_read.is_behind;
         inner.session.track_delay(next.as_ref(), has_unread, now);
-        if has_room {
-            noticed.expired += inner.session.take_expired();
-            noticed.stalls += inner.session.take_stalls();
+        if has_capacity {
+            stats.expired += inner.session.take_expired();
+            stats.stalls += inner.session.take_stalls();
             if let Some(outgoing) = next {
-                let spell = if matches!(outgoing, Outgoing::Publish(_)) { inner.record_sent(now) } else { None };
-                let needs = inner.take_inbox_work();
+                let congestion = if matches!(outgoing, Outgoing::Publish(_)) { inner.record_sent(now) } else { None };
+                let inbox_work = inner.take_inbox_work();
                 drop(inner);
-                self.schedule_inbox_work(needs);
-                end_congestion(spell);
+                self.schedule_inbox_work(inbox_work);
+                end_congestion(congestion);
                 return Poll::Ready(outgoing);
             }
         }
@@ -371,11 +375,11 @@ impl ClientSession {
 
         match &mut inner.waker {
             Some(waker) => waker.clone_from(cx.waker()),
-            none => *none = Some(cx.waker().clone()),
+            empty => *empty = Some(cx.waker().clone()),
         }
-        let needs = inner.take_inbox_work();
+        let inbox_work = inner.take_inbox_work();
         drop(inner);
-        self.schedule_inbox_work(needs);
+        self.schedule_inbox_work(inbox_work);
         Poll::Pending
     }
 
@@ -386,14 +390,14 @@ impl ClientSession {
 
     /// Counts the messages of a shared subscription that the client has not acknowledged.
     pub(crate) fn lag(&self, group: &Arc<str>) -> usize {
-        self.inner.lock().session.pending_shared_groups().filter(|one| *one == group).count()
+        self.inner.lock().session.pending_shared_groups().filter(|pending| *pending == group).count()
     }
 
     /// Returns true if the connection is attached and has messages that are queued or wait for retained messages.
     pub(crate) fn has_pending_messages(&self, connection: u64) -> bool {
         let inner = self.inner.lock();
-        let holds = !inner.ended && inner.connection_number == Some(connection);
-        holds && (inner.session.has_queued_messages() || inner.has_held_back_messages())
+        let is_attached = !inner.ended && inner.connection_number == Some(connection);
+        is_attached && (inner.session.has_queued_messages() || inner.has_held_back_messages())
     }
 
     /// Returns true if the connection is attached and live messages are waiting for retained messages.
@@ -424,8 +428,10 @@ impl ClientSession {
 
     /// Records that the full queue dropped messages. Returns true only the first time for this session.
     pub(crate) fn record_overflow(&self, dropped: usize) -> bool {
-        let count = &mut self.inner.lock().dropped_count;
-        std::mem::replace(count, count.saturating_add(u32::try_from(dropped).unwrap_or(u32::MAX))) == 0
+        let mut inner = self.inner.lock();
+        let is_first = inner.dropped_count == 0;
+        inner.dropped_count = inner.dropped_count.saturating_add(u32::try_from(dropped).unwrap_or(u32::MAX));
+        is_first
     }
 
     pub(crate) fn dropped_count(&self) -> u32 {
@@ -451,16 +457,16 @@ impl Inner {
 
     /// Returns the result, the number of older messages that were dropped, and whether the node's memory was the limit.
     #[inline]
-    fn offer_live(&mut self, delivery: Delivery, terms: OfferTerms, now: BootTime) -> (OfferResult, usize, bool) {
-        let is_memory_full = !terms.memory.is_low() && !self.may_grow(terms);
-        let max = terms.bounds.max();
+    fn offer_live(&mut self, delivery: Delivery, params: OfferParams, now: BootTime) -> (OfferResult, usize, bool) {
+        let is_memory_full = !params.memory.is_low() && !self.may_grow(params);
+        let max = params.bounds.max();
         let limits_at = |usage| if is_memory_full { max.capped_at(usage) } else { max };
 
         // Events are never retained, so they need not wait for retained messages.
         if let Some(held_back) = &mut self.held_back
             && !is_event_topic(&delivery.message.topic)
         {
-            let dropped = if terms.drops_oldest { self.session.drop_oldest_for(&delivery, max) } else { 0 };
+            let dropped = if params.drops_oldest { self.session.drop_oldest_for(&delivery, max) } else { 0 };
 
             // The session's queue and the delayed live messages share one limit, so that all delayed messages fit when
             // they move to the queue.
@@ -469,16 +475,16 @@ impl Inner {
         }
 
         let limits = limits_at(self.session.queue_usage(true));
-        let dropped = if terms.drops_oldest { self.session.drop_oldest_for(&delivery, limits) } else { 0 };
+        let dropped = if params.drops_oldest { self.session.drop_oldest_for(&delivery, limits) } else { 0 };
         (self.queue_live(delivery, limits, now), dropped, is_memory_full)
     }
 
     /// Returns true if the node has memory for a longer queue of this session.
-    fn may_grow(&self, terms: OfferTerms) -> bool {
-        let is_long = self.waiting_usage().messages >= terms.bounds.nominal.messages;
-        let is_stalled = self.connection_number.is_some() && self.progress_at < terms.stalled_before;
+    fn may_grow(&self, params: OfferParams) -> bool {
+        let is_long = self.waiting_usage().messages >= params.bounds.nominal.messages;
+        let is_stalled = self.connection_number.is_some() && self.progress_at < params.stalled_before;
 
-        !self.is_memory_charged() || terms.memory.allows_growth(is_long && terms.bounds.is_elastic, is_stalled)
+        !self.is_memory_charged() || params.memory.allows_growth(is_long && params.bounds.is_elastic, is_stalled)
     }
 
     #[inline]
@@ -500,16 +506,17 @@ impl Inner {
 
     /// Returns the queue's fill level, from 0 (half full) to 1000 (full). Includes live messages that wait for retained
     /// messages.
-    fn pressure(&self, limits: QueueLimits, asked: CongestionCheck) -> u32 {
-        let of_all = match asked {
+    fn pressure(&self, limits: QueueLimits, check: CongestionCheck) -> u32 {
+        let includes_qos_0 = match check {
             CongestionCheck::Skip => return 0,
             // An offline client causes no backpressure.
             _ if self.connection_number.is_none() => return 0,
             CongestionCheck::ExcludingQos0 => false,
             CongestionCheck::IncludingQos0 => true,
         };
-        let held_back = self.held_back.as_ref().map_or_else(QueueUsage::default, |held_back| held_back.usage(of_all));
-        (self.session.online_queue_usage(of_all) + held_back).pressure(limits)
+        let held_back =
+            self.held_back.as_ref().map_or_else(QueueUsage::default, |held_back| held_back.usage(includes_qos_0));
+        (self.session.online_queue_usage(includes_qos_0) + held_back).pressure(limits)
     }
 
     /// Returns the usage of all unsent messages, wherever they wait.

@@ -139,8 +139,8 @@ impl ClientSession {
         self.release_held_back_if(HeldBackQueue::release_hold, limits, now)
     }
 
-    /// Queues the live messages that wait for retained messages, if the wait has lasted at least `held_min`. Returns the
-    /// number of messages dropped.
+    /// Queues the live messages that wait for retained messages, if the wait has lasted at least `held_min`. Returns
+    /// the number of messages dropped.
     pub(crate) fn release_overdue_holds(&self, held_min: Duration, limits: QueueLimits, now: BootTime) -> usize {
         let mut has_timed_out = false;
         let is_overdue = |held_back: &mut HeldBackQueue| {

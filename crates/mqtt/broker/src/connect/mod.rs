@@ -192,8 +192,8 @@ impl Connector {
         self.connect_with_account(request, peer, None, &RejectionReason::default()).await
     }
 
-    /// Works like [`Connector::connect`]. If `verified` is set, enhanced authentication has already verified the user and
-    /// charged the connect rate. `rejection` receives the cause of a failed login.
+    /// Works like [`Connector::connect`]. If `verified` is set, enhanced authentication has already verified the user
+    /// and charged the connect rate. `rejection` receives the cause of a failed login.
     pub async fn connect_with_account(
         self: &Arc<Self>,
         request: ConnectRequest,

@@ -12,7 +12,7 @@ pub(crate) mod shared;
 use crate::{
     batch,
     client_session::{
-        ClientSession, OfferTerms, SessionIdentity,
+        ClientSession, OfferParams, SessionIdentity,
         backpressure::{Backpressure, is_from_source},
         bounds::{MemoryLevel, StallDetector},
         inbox_link::InboxLink,
@@ -161,8 +161,8 @@ impl LocalDelivery {
     }
 
     /// Queues a message once for each matching local session that `recipients` selects, and records slow subscribers in
-    /// `backpressure`. If the chosen member of a shared subscription cannot accept the message, other local members are tried.
-    /// If none can, the result lists that subscription, or at QoS 0 the message is dropped for it.
+    /// `backpressure`. If the chosen member of a shared subscription cannot accept the message, other local members are
+    /// tried. If none can, the result lists that subscription, or at QoS 0 the message is dropped for it.
     pub(crate) fn deliver(
         &self,
         message: &Arc<Message>,
@@ -441,8 +441,8 @@ impl LocalDelivery {
 
         let bounds = self.session_limits.memory_queue(&session.username);
         let congestion_check = backpressure.check_for_qos(qos);
-        let offer = OfferTerms { bounds, memory, stalled_before, drops_oldest, congestion_check };
-        let Ok(outcome) = session.deliver(delivery, offer, now) else {
+        let params = OfferParams { bounds, memory, stalled_before, drops_oldest, congestion_check };
+        let Ok(outcome) = session.deliver(delivery, params, now) else {
             self.traces.record(trace_id, &session.client_id, TraceEvent::ClientOffline);
             self.record_missed_event(session, is_event);
             return false;

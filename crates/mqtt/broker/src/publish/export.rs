@@ -70,13 +70,16 @@ impl Publisher {
     pub(super) fn apply_rules<O: Origin>(
         self: &Arc<Self>,
         from: &O,
-        (sender, id): (&Sender<'_>, MessageId),
+        sender: &Sender<'_>,
+        id: MessageId,
         message: &Arc<Message>,
         acknowledged: bool,
     ) -> PublishProgress {
         let (username, address) = sender_texts::of(&sender.account.username, sender.address);
         let record = Record { id, client_id: from.client_id().clone(), username, address, message: message.clone() };
         let if_full = if message.qos == QoS::AtMostOnce { IfFull::Drop } else { IfFull::Reject };
+
+        // Cheap rules run at once. Expensive ones run on another thread, while the publisher is paused.
         if self.exporter.rule_cost(&message.topic) * counted_bytes(message) as usize <= INLINE_RULE_BYTES_MAX {
             let planned = self.exporter.plan(&record, sender.source.map(|endpoint| &**endpoint), if_full);
             return self.continue_with(from, planned, (id, message), acknowledged);
@@ -91,6 +94,7 @@ impl Publisher {
         })))
     }
 
+    /// Continues with step 3 once the rules have planned the message's records. `planned` is `None` if a spool is full.
     pub(super) fn continue_with<O: Origin>(
         self: &Arc<Self>,
         from: &O,
@@ -98,10 +102,22 @@ impl Publisher {
         (id, message): (MessageId, &Arc<Message>),
         acknowledged: bool,
     ) -> PublishProgress {
-        let large = planned.as_ref().filter(|planned| planned.exports.len() > PIPELINED_RECORDS_MAX);
-        let awaited: Option<BTreeSet<InboxGroup>> = large.map(|planned| self.exporter.groups_of(planned).collect());
-        let paced = planned.as_ref().filter(|_| message.qos > QoS::AtMostOnce && !from.is_source());
-        let pressure = paced.map_or(0, |planned| self.exporter.republish_pressure(planned));
+        // A message with many records pauses its publisher until they are stored in these groups.
+        let awaited_groups: Option<BTreeSet<InboxGroup>> = match &planned {
+            Some(planned) if planned.exports.len() > PIPELINED_RECORDS_MAX => {
+                Some(self.exporter.groups_of(planned).collect())
+            }
+            _ => None,
+        };
+
+        // A republish sink that falls behind delays the acknowledgement. A source paces itself.
+        let pressure = match &planned {
+            Some(planned) if message.qos > QoS::AtMostOnce && !from.is_source() => {
+                self.exporter.republish_pressure(planned)
+            }
+            _ => 0,
+        };
+
         let mut progress = match planned {
             Some(planned) if planned.exports.is_empty() => self.check_queues(from, message, acknowledged),
             Some(planned) if planned.enters_history() && self.config.trace_steps > 0 => {
@@ -115,12 +131,15 @@ impl Publisher {
                 PublishProgress::Complete(PublishOutcome::SpoolFull)
             }
         };
+
         if pressure > 0 {
             progress =
                 progress.also_wait_for(tokio::time::sleep(delay_for_pressure(pressure)).map(|()| Err(UNMATCHED)));
         }
-        let Some(groups) = awaited else { return progress };
-        // All publishers share a group's queue, which a few small messages with `FOREACH` could otherwise fill.
+
+        let Some(groups) = awaited_groups else { return progress };
+        // All publishers share a group's queue, which a few small messages with `FOREACH` could otherwise fill. An
+        // empty operation behind the records shows when they are stored.
         let (exporter, incarnation) = (self.exporter.clone(), from.incarnation());
         progress.after_dispatch(move |progress| {
             let stored: Vec<_> =
@@ -145,7 +164,11 @@ impl Publisher {
             Some(republished) => Some(self.exporter.propose_republished(planned, incarnation, &republished.record)),
             None => self.exporter.propose(planned, incarnation, publisher),
         };
-        let proposed = proposed.filter(|_| planned.is_required())?;
+        if !planned.is_required() {
+            return None;
+        }
+
+        let proposed = proposed?;
         let lease = self.lease.clone();
         Some(async move {
             match proposed.await {

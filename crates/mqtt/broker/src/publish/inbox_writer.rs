@@ -145,7 +145,8 @@ impl InboxWriter {
         let (from, packet_id) = receipt;
         let Some(link) = from.session.inbox.as_deref() else { return direct };
 
-        // The operation carries the message only if some inbox wants it. Otherwise it records just the packet identifier.
+        // The operation carries the message only if some inbox wants it. Otherwise it records just the packet
+        // identifier.
         let publish = if other_groups.is_empty() {
             None
         } else {
@@ -164,7 +165,8 @@ impl InboxWriter {
         let split = exports.and_then(|planned| self.exporter.split_for_receipts(planned, accept.bytes()));
 
         // Records for sinks whose spool is in another group, or that are too large, cannot be committed atomically with
-        // the packet identifier. They are stored first, with a receipt that keeps a resent message from storing them again.
+        // the packet identifier. They are stored first, with a receipt that keeps a resent message from storing them
+        // again.
         let (direct, receipts) = match &split {
             Some((_, others)) => {
                 others.iter().for_each(|records| self.exporter.charge(records));

@@ -287,7 +287,7 @@ impl Publisher {
 
         match export_id {
             None => self.check_queues(from, &message, acknowledged),
-            Some(id) => self.apply_rules(from, (sender, id), &message, acknowledged),
+            Some(id) => self.apply_rules(from, sender, id, &message, acknowledged),
         }
     }
 

@@ -207,7 +207,8 @@ impl<O: Origin> RetainedPublish<O> {
         async move {
             ended.cancelled().await;
 
-            // A connection's messages are polled one at a time. They share one start, so that their timeouts do not add up.
+            // A connection's messages are polled one at a time. They share one start, so that their timeouts do not add
+            // up.
             let closing_since = match connection {
                 Some(connection) => *connection.closing_with_commits.get_or_init(Instant::now),
                 None => arrival,

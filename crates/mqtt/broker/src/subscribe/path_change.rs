@@ -69,8 +69,8 @@ impl SubscribeHandler {
         let filters: Vec<String> = changes.into_iter().map(|(filter, _)| filter.to_owned()).collect();
         let (this, session, group) = (self.clone(), session.clone(), link.group.id);
         Some(Box::pin(async move {
-            // During the change a message may arrive on both paths. Every node tags the matching messages with an id, and
-            // the session drops the second copy.
+            // During the change a message may arrive on both paths. Every node tags the matching messages with an id,
+            // and the session drops the second copy.
             let period = this.inboxes.tagging_period();
             if let Some(link) = &session.inbox {
                 let latest_end = this.lease.now().plus_ms(u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
@@ -211,7 +211,8 @@ impl<'a> CurrentPaths<'a> {
         match new {
             // A downgrade to QoS 0 takes the filter's messages out of the inbox.
             Some(new) if new.qos == QoS::AtMostOnce => current.is_some(),
-            // The inbox may take over messages from a QoS 0 subscription, if the filter is new or its condition changes.
+            // The inbox may take over messages from a QoS 0 subscription, if the filter is new or its condition
+            // changes.
             Some(new) => {
                 let may_match_more = match current {
                     Some(current) => current.condition.is_some() && current.condition != new.condition,

@@ -109,8 +109,8 @@ impl MatchedSession {
 }
 
 impl Subscriptions {
-    /// Returns the sessions that match the message, limited to the recipients in `recipients`. For a client event, the member
-    /// of a shared subscription is chosen by that client's id.
+    /// Returns the sessions that match the message, limited to the recipients in `recipients`. For a client event, the
+    /// member of a shared subscription is chosen by that client's id.
     ///
     /// Conditions are evaluated without the table's lock, because parsing a large payload takes long. Those of shared
     /// subscriptions are never postponed here; see [`Self::check_shared_conditions`].

@@ -126,8 +126,8 @@ impl Subscriptions {
     ) -> Option<RoutePropagation> {
         let announcer = self.routes.announcer.as_ref()?;
 
-        // A non-shared route may already be known everywhere, through another session. A shared subscription changes its
-        // count of members, so it is always announced.
+        // A non-shared route may already be known everywhere, through another session. A shared subscription changes
+        // its count of members, so it is always announced.
         let is_acknowledged = |filter: &str| match self.inner.read().options(session, filter) {
             None => true,
             Some(_) if split_shared(filter).is_some() => false,

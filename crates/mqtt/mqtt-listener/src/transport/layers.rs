@@ -52,11 +52,13 @@ pub(crate) async fn open(
     handshakes: &HandshakeQueue,
     gate: Rc<Gate>,
 ) -> Result<MqttStream, ConnectFailure> {
-    let not = |cause, address| ConnectFailure { cause, detail: String::new(), address };
+    let failure = |cause, address| ConnectFailure { cause, detail: String::new(), address };
     let mut tcp = TcpStream::from_std(tcp).map_err(|error| {
         tracing::debug!(%error, "failed to register an accepted socket with the runtime");
-        not(ConnectFailureCause::PeerGone, address)
+        failure(ConnectFailureCause::PeerGone, address)
     })?;
+
+    // A proxy's header gives the client's address. A header without one comes from the proxy's health check.
     let mut peer = Peer::from(address);
     let mut is_health_check = false;
     if shared.proxy_protocol.is_required(transport) {
@@ -67,25 +69,30 @@ pub(crate) async fn open(
             peer.certificate = header.certificate_name.map(|name| Arc::new(certificate_from_proxy(&name)));
         }
     }
+
+    // A TLS handshake costs a signature, so it waits for its turn.
     let mut permit = None;
     if transport.is_secure() {
         let timed_out = || ConnectFailure {
             detail: TLS_TIMEOUT_DETAIL.to_owned(),
-            ..not(ConnectFailureCause::ConnectTimeout, peer.address)
+            ..failure(ConnectFailureCause::ConnectTimeout, peer.address)
         };
         let queued = timeout.run(queue_hello(&tcp, shared, handshakes, &gate, timeout)).await.ok_or_else(timed_out)?;
-        permit = Some(queued.ok_or(not(ConnectFailureCause::PeerGone, peer.address))?);
+        permit = Some(queued.ok_or(failure(ConnectFailureCause::PeerGone, peer.address))?);
     }
+
     let (stream, mut closed) = GatedTcp::new(tcp, gate.clone());
     let io = Io::new(stream, shared.io.clone());
     if !transport.is_secure() {
         return upgrade_if_websocket(io, closed, peer, transport, shared).await;
     }
-    let certificates = shared.certificates.as_ref().ok_or(not(ConnectFailureCause::Tls, peer.address))?;
+
+    // Run the TLS handshake, and check the client's certificate.
+    let certificates = shared.certificates.as_ref().ok_or(failure(ConnectFailureCause::Tls, peer.address))?;
     let io = tls::add_filter(io, certificates.server_config(), shared.tls_record_bytes_max).map_err(|error| {
         ConnectFailure {
             detail: format!("cannot start a TLS session: {error}"),
-            ..not(ConnectFailureCause::Tls, peer.address)
+            ..failure(ConnectFailureCause::Tls, peer.address)
         }
     })?;
     let admitted = with_permit(permit, handshake_with_timeout(&io, timeout)).await.and_then(|()| {
@@ -93,12 +100,13 @@ pub(crate) async fn open(
         let admitted = certificates.admit(session.server_name(), session.peer_certificates());
         admitted.map_err(|refused| (ConnectFailureCause::Tls, refused.to_string()))
     });
+
     let admitted = match admitted {
         Ok(admitted) => admitted,
         Err((ConnectFailureCause::HandshakeAbandoned, _)) if is_health_check => {
-            return Err(not(ConnectFailureCause::PeerGone, peer.address));
+            return Err(failure(ConnectFailureCause::PeerGone, peer.address));
         }
-        Err((cause, why)) => {
+        Err((cause, detail)) => {
             if cause == ConnectFailureCause::Tls {
                 // Keep reading for a while during the close. Otherwise more data from the client would cause a TCP
                 // reset that discards the TLS alert.
@@ -106,14 +114,16 @@ pub(crate) async fn open(
                 io.close();
                 closed.wait(REJECTION_FLUSH_TIMEOUT).await;
             }
-            return Err(ConnectFailure { cause, detail: why, address: peer.address });
+            return Err(ConnectFailure { cause, detail, address: peer.address });
         }
     };
+
     peer.certificate = admitted.certificate;
     upgrade_if_websocket(io, closed, peer, transport, shared).await
 }
 
-/// Checks the sender only after it has sent a header, so that a TCP health check is not recorded as a rejection.
+/// Reads the PROXY protocol header. Its sender is checked only afterwards, so that a TCP health check, which sends
+/// nothing, is not recorded as a rejection.
 async fn read_proxy_header(
     tcp: &mut TcpStream,
     address: SocketAddr,
@@ -142,16 +152,25 @@ async fn queue_hello<'a>(
     gate: &Gate,
     timeout: &ConnectTimeout,
 ) -> Option<Permit<'a>> {
-    tcp.peek(&mut [0]).await.ok().filter(|bytes| *bytes > 0)?;
-    gate.hello.set(TlsHello::Queued);
-    let (since, permit) = (Instant::now(), handshakes.acquire().await);
-    if since.elapsed() >= ABANDONED_WAIT_MIN {
-        tcp.ready(Interest::READABLE).await.ok().filter(|ready| !ready.is_read_closed())?;
+    if tcp.peek(&mut [0]).await.ok()? == 0 {
+        return None;
     }
-    // This comes first, because evictions during the backpressure could otherwise stop all handshakes.
+
+    gate.hello.set(TlsHello::Queued);
+    let queued_at = Instant::now();
+    let permit = handshakes.acquire().await;
+    if queued_at.elapsed() >= ABANDONED_WAIT_MIN && tcp.ready(Interest::READABLE).await.ok()?.is_read_closed() {
+        return None;
+    }
+
+    // A socket whose hello is only queued can be evicted. Admit it before the delay below, or evictions during that
+    // delay could stop all handshakes.
     gate.hello.set(TlsHello::Admitted);
-    // With only the rest of its time, a slow client would be closed after the node has paid for the signature.
+
+    // The wait has used part of the timeout. With only the rest, a slow client would be closed after the node has paid
+    // for the signature.
     timeout.restart(shared.broker.lease.now());
+
     let backpressure = shared.broker.overload.connect_delay() / BACKPRESSURE_DIVISOR;
     if backpressure > PERMIT_DURATION {
         sleep(backpressure).await;

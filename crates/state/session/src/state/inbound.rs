@@ -86,8 +86,8 @@ impl Inbound {
                 self.reused += 1;
                 InboundDecision::New
             }
-            Some(Stage::Dispatching { resent: asked_again, .. }) => {
-                *asked_again = true;
+            Some(Stage::Dispatching { resent, .. }) => {
+                *resent = true;
                 InboundDecision::Pending
             }
             Some(Stage::Received { .. }) if publish.dup => InboundDecision::Duplicate,

@@ -92,7 +92,8 @@ impl Queue {
         dropped
     }
 
-    /// Errs toward true, which spares measuring each new message twice.
+    /// Returns true if the queue may have no space for another message. It is a cheap estimate that errs toward true,
+    /// so that the usual message is not measured twice.
     #[inline]
     pub(crate) fn may_be_full(&self, limits: QueueLimits) -> bool {
         self.waiting.len() >= limits.messages || self.bytes > limits.bytes / 2
@@ -187,11 +188,11 @@ impl Queue {
         before - self.waiting.len()
     }
 
-    /// Returns the number and size of the queued messages. QoS 0 messages are excluded unless `of_all` is true, because
-    /// QoS 1 and 2 messages can evict them.
-    pub fn usage(&self, of_all: bool) -> QueueUsage {
+    /// Returns the number and size of the queued messages. QoS 0 messages are excluded unless `includes_qos_0` is true,
+    /// because QoS 1 and 2 messages can evict them.
+    pub fn usage(&self, includes_qos_0: bool) -> QueueUsage {
         let all = QueueUsage { messages: self.waiting.len(), bytes: self.bytes };
-        let (messages, bytes) = if of_all { (0, 0) } else { (self.qos_0_count, self.qos_0_bytes) };
+        let (messages, bytes) = if includes_qos_0 { (0, 0) } else { (self.qos_0_count, self.qos_0_bytes) };
         QueueUsage { messages: all.messages - messages, bytes: all.bytes - bytes }
     }
 

@@ -112,12 +112,13 @@ impl Window {
         }
     }
 
+    /// Returns the next sequence number whose packet identifier is not in use.
     fn free_sequence(&self) -> u64 {
         let mut sequence = self.next;
         let oldest = self.in_flight.front().map_or(sequence, |oldest| oldest.sequence);
         if sequence.saturating_sub(oldest) >= PACKET_ID_COUNT {
             // `WINDOW_MAX` is far below `PACKET_ID_COUNT`, so a free identifier always exists.
-            while self.in_flight.iter().any(|one| packet_id(one.sequence) == packet_id(sequence)) {
+            while self.in_flight.iter().any(|message| packet_id(message.sequence) == packet_id(sequence)) {
                 sequence += 1;
             }
         }
@@ -125,14 +126,14 @@ impl Window {
     }
 
     fn index_of(&self, id: NonZeroU16) -> Option<usize> {
-        self.in_flight.iter().take(self.sent).position(|one| packet_id(one.sequence) == id)
+        self.in_flight.iter().take(self.sent).position(|message| packet_id(message.sequence) == id)
     }
 
-    fn remove(&mut self, place: usize) {
-        if place == 0 {
+    fn remove(&mut self, index: usize) {
+        if index == 0 {
             self.in_flight.pop_front();
         } else {
-            self.in_flight.remove(place);
+            self.in_flight.remove(index);
         }
         self.sent -= 1;
         if self.in_flight.is_empty() && self.in_flight.capacity() > IDLE_CAPACITY {
@@ -141,10 +142,10 @@ impl Window {
     }
 
     pub(crate) fn puback(&mut self, id: NonZeroU16) -> AckResult {
-        let Some(place) = self.index_of(id) else { return AckResult::Unknown };
-        match &self.in_flight[place].stage {
+        let Some(index) = self.index_of(id) else { return AckResult::Unknown };
+        match &self.in_flight[index].stage {
             Stage::Published(delivery) if delivery.qos == QoS::AtLeastOnce => {
-                self.remove(place);
+                self.remove(index);
                 AckResult::Done(None)
             }
             _ => AckResult::UnexpectedType,
@@ -154,22 +155,22 @@ impl Window {
     /// Handles PUBREC. If `refused` is true, the client rejected the message, which ends the handshake (MQTT 5.0,
     /// 4.3.3).
     pub(crate) fn pubrec(&mut self, id: NonZeroU16, refused: bool) -> AckResult {
-        let Some(place) = self.index_of(id) else { return AckResult::Unknown };
-        match &self.in_flight[place].stage {
+        let Some(index) = self.index_of(id) else { return AckResult::Unknown };
+        match &self.in_flight[index].stage {
             Stage::Published(delivery) if delivery.qos != QoS::ExactlyOnce => return AckResult::UnexpectedType,
             _ if refused => {
-                self.remove(place);
+                self.remove(index);
                 return AckResult::Done(None);
             }
-            Stage::Published(_) | Stage::Released => self.in_flight[place].stage = Stage::Released,
+            Stage::Published(_) | Stage::Released => self.in_flight[index].stage = Stage::Released,
         }
         AckResult::Done(Some(Outgoing::PubRel(id, ReasonCode::Success)))
     }
 
     pub(crate) fn pubcomp(&mut self, id: NonZeroU16) -> AckResult {
-        let Some(place) = self.index_of(id) else { return AckResult::Unknown };
-        if matches!(self.in_flight[place].stage, Stage::Released) {
-            self.remove(place);
+        let Some(index) = self.index_of(id) else { return AckResult::Unknown };
+        if matches!(self.in_flight[index].stage, Stage::Released) {
+            self.remove(index);
             AckResult::Done(None)
         } else {
             AckResult::UnexpectedType
@@ -178,8 +179,8 @@ impl Window {
 
     /// Removes a message that cannot be sent to this client.
     pub(crate) fn discard(&mut self, id: NonZeroU16) {
-        if let Some(place) = self.index_of(id) {
-            self.remove(place);
+        if let Some(index) = self.index_of(id) {
+            self.remove(index);
         }
     }
 }
