@@ -197,7 +197,7 @@ impl RemoteRoutes {
         client_id: &ClientId,
         me: NodeId,
     ) -> FanOut {
-        let affinity = Affinity::affinity(client_id.as_str());
+        let affinity = Affinity::of(client_id.as_str());
         let member = || MemberChoice::ByHash(hash_of_client(client_id.as_str()));
         self.fan_out_with(
             matches,

@@ -231,7 +231,7 @@ impl InboxAttacher {
 
         // Read the queued messages now, so that they follow the CONNACK immediately.
         if has_messages {
-            drop(self.inbox_reader.read_pages(&inbox.readers, vec![inbox.session.clone()]).await);
+            self.inbox_reader.read_pages(&inbox.readers, vec![inbox.session.clone()]).await;
         } else {
             inbox.session.retry_read();
         }
