@@ -1,8 +1,11 @@
 //! Orders a session's retained messages before its live messages, and limits their share of the queue. The supporting
 //! data structures are in `client_session/held_back.rs`.
 
-use crate::client_session::{
-    ClientSession, Inner, SessionClosed, bounds::QueueBounds, end_congestion, held_back::HeldBackQueue,
+use crate::{
+    client_session::{
+        ClientSession, Inner, SessionClosed, bounds::QueueBounds, end_congestion, held_back::HeldBackQueue,
+    },
+    order_timeouts::OrderWait,
 };
 use rollcall_session::{Delivery, OfferResult, QueueLimits, QueueUsage};
 use rollcall_types::{BootTime, Message};
@@ -136,10 +139,20 @@ impl ClientSession {
         self.release_held_back_if(HeldBackQueue::release_hold, limits, now)
     }
 
-    /// Queues the live messages that wait for retained messages, if the wait has lasted at least `longest`. Returns the
-    /// number of messages dropped.
-    pub(crate) fn release_overdue_holds(&self, longest: Duration, limits: QueueLimits, now: BootTime) -> usize {
-        self.release_held_back_if(|held_back| held_back.elapsed() >= longest, limits, now)
+    /// Queues the live messages that wait for retained messages, if the wait has lasted at least `held_min`. Returns
+    /// the number of messages dropped.
+    pub(crate) fn release_overdue_holds(&self, held_min: Duration, limits: QueueLimits, now: BootTime) -> usize {
+        let mut has_timed_out = false;
+        let is_overdue = |held_back: &mut HeldBackQueue| {
+            has_timed_out = held_back.elapsed() >= held_min;
+            has_timed_out
+        };
+        let dropped = self.release_held_back_if(is_overdue, limits, now);
+
+        if has_timed_out {
+            OrderWait::RetainedBeforeLive.record_timeout();
+        }
+        dropped
     }
 
     fn release_held_back_if(
@@ -160,7 +173,7 @@ impl ClientSession {
         limits: QueueLimits,
         now: BootTime,
     ) -> usize {
-        let (dropped, waker, spell) = {
+        let (dropped, waker, congestion) = {
             let mut inner = self.inner.lock();
             if !inner.held_back.as_mut().is_some_and(|held_back| is_over(held_back)) {
                 return 0;
@@ -173,13 +186,13 @@ impl ClientSession {
             for delivery in waiting {
                 dropped += match inner.queue_live(delivery, limits, now) {
                     OfferResult::Queued => 0,
-                    OfferResult::QueuedWithEvictions(others) => others,
+                    OfferResult::QueuedWithEvictions(evicted) => evicted,
                     OfferResult::Full | OfferResult::NotStored => 1,
                 };
             }
             (dropped, inner.waker.take(), inner.take_relieved_congestion())
         };
-        end_congestion(spell);
+        end_congestion(congestion);
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -195,7 +208,7 @@ impl Inner {
         if self.held_back.as_ref().is_some_and(|held_back| held_back.has_retained(topic)) {
             return Some(true);
         }
-        self.superseded.as_ref().map_or(Some(false), |overtaken| overtaken.contains(topic))
+        self.superseded.as_ref().map_or(Some(false), |superseded| superseded.contains(topic))
     }
 
     fn has_capacity_for_retained(&self, bounds: QueueBounds) -> bool {
@@ -210,13 +223,13 @@ impl Inner {
             return self.session.offer(delivery, limits, now);
         }
         self.follow_unread_copy(&delivery.message.topic);
-        let Some(overtaken) = &mut self.superseded else {
+        let Some(superseded) = &mut self.superseded else {
             return self.session.offer(delivery, limits, now);
         };
         let message = delivery.message.clone();
         let offered = self.session.offer(delivery, limits, now);
         if matches!(offered, OfferResult::Queued | OfferResult::QueuedWithEvictions(_)) {
-            overtaken.insert(&message);
+            superseded.insert(&message);
         }
         offered
     }
