@@ -348,8 +348,10 @@ impl Startup {
             return Err(error);
         }
         let parts = self.components.get_or_init(|| parts);
-        self.gateway_dependencies
-            .get_or_init(|| parts.gateway_dependencies(config, self.leaving.subscribe(), self.log_level.clone()));
+        if parts.member.replication.groups().has_serving_format() {
+            self.open_api(parts);
+        }
+
         let (tasks, background) = (TaskTracker::new(), CancellationToken::new());
         self.spawn_background_tasks(parts, &tasks, &background);
 
@@ -361,6 +363,14 @@ impl Startup {
         parts.shutdown().await;
         maintenance.shutdown().await;
         result
+    }
+
+    /// Lets the gateway serve more than probes. The cluster must have the minimum serving format: before that, the node
+    /// sees no inbox groups, and a backup would lack the sessions.
+    fn open_api(&self, parts: &Components) {
+        let dependencies =
+            || parts.gateway_dependencies(&self.config, self.leaving.subscribe(), self.log_level.clone());
+        self.gateway_dependencies.get_or_init(dependencies);
     }
 
     /// Serves until the node stops, or detects a diverged log or a second cluster with the same name.
@@ -402,6 +412,7 @@ impl Startup {
             founded = bootstrap::bootstrap_cluster(&self.config, founding, &member.replication) => founded?,
             error = older_members::watch(&self.mesh, &founding.cluster_id, groups, &rejoin_client.addresses) => return Err(error),
         }
+        self.open_api(parts);
 
         let reset_key =
             self.config.listeners.quic.map(|_| crate::quic_reset_key::load_or_create(self.directory.path()));
