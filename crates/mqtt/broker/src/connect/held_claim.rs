@@ -4,7 +4,7 @@ use crate::{
     connect::Connector, connection::Connection, metrics::Metrics, order_timeouts::OrderWait,
     wills::reconnect::PreviousWills,
 };
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, select};
 use rollcall_contracts::{
     ClaimError, ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture, mutants::Mutant, wall_clock,
 };
@@ -267,10 +267,7 @@ impl HeldClaim {
                 connection.close_requested().await;
             }
         };
-        let first = select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(give_up)).await;
-        if !matches!(first, Either::Left((Ok(_), _))) {
-            OrderWait::MessagesBeforeClose.record_timeout();
-        }
+        select(Box::pin(timeout(ROUTING_TIMEOUT, routed)), Box::pin(give_up)).await;
     }
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.

@@ -276,7 +276,7 @@ impl Connector {
         self.overload.admit(&capacity, deadline, committed.notified(), claim).await
     }
 
-    /// Runs steps 4 to 10 of the module comment. Notifies `committed` after the last write to Raft, which frees the
+    /// Runs steps 4 to 10 of the module comment. Notifies `committed` after their last write to Raft, which frees the
     /// slot for another CONNECT.
     async fn claim_and_register(
         self: &Arc<Self>,
@@ -325,7 +325,7 @@ impl Connector {
             Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
         }
 
-        // Step 7: Attach the inbox. This is the last write, so the next CONNECT may have the slot.
+        // Step 7: Attach the inbox. Only auto-subscriptions write after this, so the next CONNECT may have the slot.
         let inbox = self.attacher.attach(&mut session_request, &granted, incarnation).await?;
         let inbox_session = inbox.as_ref().map(|inbox| inbox.session.clone());
         committed.notify_one();

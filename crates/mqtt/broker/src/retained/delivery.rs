@@ -79,6 +79,8 @@ pub(crate) struct RetainedRequest {
     awaiting_live_since: Option<Instant>,
     /// When a stored message first had to wait for its predecessors.
     first_delayed_at: Option<Instant>,
+    /// True if the latest page had to wait for an earlier message.
+    is_delayed: bool,
     /// The last time at which the client was sent a message or an empty page was read. Initially the time of the
     /// SUBACK.
     last_progress_at: Instant,
@@ -344,6 +346,8 @@ impl Retained {
         request: &mut RetainedRequest,
         messages: &[(Arc<Message>, Option<Duration>)],
     ) -> Option<usize> {
+        let was_delayed = std::mem::take(&mut request.is_delayed);
+
         let session = &request.connection.session;
         let mut recent = BTreeSet::new();
         for (message, age) in messages {
@@ -355,7 +359,9 @@ impl Retained {
             return None;
         }
         if request.first_delayed_at.is_some_and(|at| at.elapsed() >= PREDECESSOR_TIMEOUT) {
-            OrderWait::RetainedPredecessors.record_timeout();
+            if was_delayed {
+                OrderWait::RetainedPredecessors.record_timeout();
+            }
             return None;
         }
 
@@ -363,6 +369,7 @@ impl Retained {
         delayed.retain(|topic| !session.is_superseded(topic));
         let index = messages.iter().position(|(message, _)| delayed.contains(message.topic.as_str()))?;
         request.first_delayed_at.get_or_insert_with(Instant::now);
+        request.is_delayed = true;
         Some(index)
     }
 
@@ -488,6 +495,7 @@ impl RetainedRequest {
             created_at: Instant::now(),
             awaiting_live_since: None,
             first_delayed_at: None,
+            is_delayed: false,
             last_progress_at: Instant::now(),
             retry_delay: RETRY_DELAY,
             _permit: permit,
