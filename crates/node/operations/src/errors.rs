@@ -96,7 +96,7 @@ pub enum StartError {
     #[error(
         "cluster.keep_way_back holds this cluster below stored format {MIN_SERVING_FORMAT}, which this release needs. To \
          finish the upgrade, remove that key on all members and start them again; a rollback to a release before \
-         {MIN_ROLLING_RELEASE} is then impossible. Until then, the data still works with its former release"
+         {MIN_ROLLING_RELEASE} is then impossible. While most members have the key, the data still works with its former release"
     )]
     FormatHeldBack,
     /// A shutdown was requested during start-up.
