@@ -121,7 +121,10 @@ fn calls(text: &str, name: &str) -> Vec<Vec<String>> {
 
 /// What stands between commas, up to the parenthesis that closes the call.
 fn arguments(rest: &str) -> Vec<String> {
-    let (mut found, mut depth, mut quoted, mut escaped) = (vec![String::new()], 0_usize, false, false);
+    let mut found = vec![String::new()];
+    let mut depth = 0_usize;
+    let mut quoted = false;
+    let mut escaped = false;
     for c in rest.chars() {
         match c {
             _ if escaped => escaped = false,
@@ -169,7 +172,8 @@ fn cell(meaning: &str) -> String {
 #[must_use]
 pub fn rendered(page: &str, metrics: &BTreeMap<String, Metric>) -> String {
     let introduction = page.split_once("| name |").map_or(page, |(introduction, _)| introduction);
-    let (mut essential, mut others) = (String::new(), String::new());
+    let mut essential = String::new();
+    let mut others = String::new();
     for (name, metric) in metrics {
         let label = |(label, values): (&String, &BTreeSet<String>)| {
             let known: Vec<String> =
@@ -178,7 +182,9 @@ pub fn rendered(page: &str, metrics: &BTreeMap<String, Metric>) -> String {
             if known.is_empty() { format!("`{label}`") } else { format!("`{label}`: {}{rest}", known.join(", ")) }
         };
         let labels: Vec<String> = metric.labels.iter().map(label).collect();
-        let (kind, labels, meaning) = (&metric.kind, labels.join("; "), cell(&metric.meaning));
+        let kind = &metric.kind;
+        let labels = labels.join("; ");
+        let meaning = cell(&metric.meaning);
         let rows = if ESSENTIAL.contains(&name.as_str()) { &mut essential } else { &mut others };
         rows.push_str(&format!("| `{name}` | {kind} | {labels} | {meaning} |\n"));
     }

@@ -135,7 +135,8 @@ fn re_exports<'a>(modules: &ModuleTexts<'a>) -> BTreeMap<&'a str, &'a str> {
 
 /// Returns true if `from` imports `to`, directly or through other modules.
 fn reaches(imports: &ImportGraph<'_>, from: &str, to: &str) -> bool {
-    let (mut seen, mut pending) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![from];
     while let Some(module) = pending.pop() {
         pending.extend(imports[module].iter().copied().filter(|used| seen.insert(*used)));
     }

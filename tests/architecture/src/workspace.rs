@@ -62,7 +62,8 @@ fn package_of(value: &Value) -> Result<Package, String> {
         };
         dependencies.push(Dependency { name: text(&dependency["name"])?, kind });
     }
-    let (mut roots, mut untested) = (Vec::new(), Vec::new());
+    let mut roots = Vec::new();
+    let mut untested = Vec::new();
     for target in value["targets"].as_array().ok_or("a package has no target list")? {
         let kinds = target["kind"].as_array().ok_or("a target has no kind")?;
         if kinds.iter().any(|k| matches!(k.as_str(), Some("lib" | "bin" | "proc-macro"))) {

@@ -11,7 +11,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Calls the management API until it succeeds, and returns the body.
 pub(crate) fn call(cluster: &Cluster, node: usize, method: &str, path: &str, body: &str) -> String {
-    let (authorization, target) = (basic(ADMIN.0, ADMIN.1), format!("/api/v1/{path}"));
+    let authorization = basic(ADMIN.0, ADMIN.1);
+    let target = format!("/api/v1/{path}");
     deadline::until(&format!("{method} {path}"), TIMEOUT, || {
         let response = http::send_json(
             cluster.nodes[node].addresses.admin,

@@ -346,7 +346,8 @@ impl Cell {
         backlog: Option<&mut Backlog>,
     ) {
         let from_ns = recorder.now();
-        let (nodes, next) = (cluster.nodes.len(), placement.neighbours(target)[0]);
+        let nodes = cluster.nodes.len();
+        let next = placement.neighbours(target)[0];
         match self.kind {
             Kind::Kill(_) => {
                 cluster.nodes[target].kill();

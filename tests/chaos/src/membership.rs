@@ -31,7 +31,8 @@ pub fn grow_and_shrink(cluster: &mut Cluster, target: usize) {
 
 fn leave(cluster: &Cluster, asked: usize, name: &str) {
     let authorization = http::basic(OPERATOR.0, OPERATOR.1);
-    let (admin, target) = (cluster.nodes[asked].addresses.admin, format!("/api/v1/nodes/{name}"));
+    let admin = cluster.nodes[asked].addresses.admin;
+    let target = format!("/api/v1/nodes/{name}");
     until("the cluster decides", MOVES_WITHIN, || {
         let answer = http::request(admin, "DELETE", &target, &[("Authorization", &authorization)])?;
         if answer.status == 202 { Ok(()) } else { Err(format!("{} {}", answer.status, answer.text())) }

@@ -54,7 +54,8 @@ fn publish_to(audience: Audience, shared: &Shared, worker: usize, mut random: St
         if shared.phase() != RUN {
             return;
         }
-        let (key, node) = (client_id(shared, 'p', worker, generation), shared.random_node(&mut random));
+        let key = client_id(shared, 'p', worker, generation);
+        let node = shared.random_node(&mut random);
         match holder.connect(&key, node, random.random()) {
             Some(held) => Publisher { holder: &holder, held, audience, qos, under_way: BTreeMap::new() }.run(),
             None => wait(PING_EVERY),
@@ -99,7 +100,8 @@ pub(crate) fn serve(shared: &Shared, worker: usize, mut random: StdRng) {
 /// Receives one device's messages until the cell is over. The device keeps its client id, so its record moves with it.
 pub(crate) fn device(shared: &Shared, worker: usize, mut random: StdRng) {
     let holder = Holder { shared, worker };
-    let (key, home) = (DEVICES.device(shared, worker).expect("a device"), devices::home(shared, worker));
+    let key = DEVICES.device(shared, worker).expect("a device");
+    let home = devices::home(shared, worker);
     while shared.phase() != FINISH {
         let node = home.unwrap_or_else(|| shared.random_node(&mut random));
         let stays = home.is_none().then(|| Duration::from_millis(random.random_range(DEVICE_STAYS_MS)));

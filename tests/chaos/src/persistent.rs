@@ -75,7 +75,8 @@ pub(crate) fn roam(shared: &Shared, worker: usize, random: StdRng) {
 
 /// Subscribes once to one device's messages, and receives them until the cell is over.
 pub(crate) fn device(shared: &Shared, worker: usize, mut random: StdRng) {
-    let (id, home) = (DEVICES.device(shared, worker).expect("a device"), devices::home(shared, worker));
+    let id = DEVICES.device(shared, worker).expect("a device");
+    let home = devices::home(shared, worker);
     let node = home.unwrap_or_else(|| shared.random_node(&mut random));
     live_as(&id, node, &Holder { shared, worker }, &mut Subscriber::new(DEVICES), home.is_none(), random);
 }
@@ -117,7 +118,8 @@ fn converse(
     leaves: Option<Instant>,
 ) -> Result<(), String> {
     session.resume(holder, held)?;
-    let (mut pinged, mut heard) = (Instant::now(), Instant::now());
+    let mut pinged = Instant::now();
+    let mut heard = Instant::now();
     loop {
         let phase = holder.shared.phase();
         let is_time = phase == RUN && leaves.is_some_and(|leaves| Instant::now() >= leaves);
@@ -192,7 +194,8 @@ impl Session for Publisher {
         }
         let has_room = self.unacknowledged.len() + self.uncompleted.len() < UNDER_WAY_MAX;
         if holder.shared.phase() == RUN && has_room && self.published.elapsed() >= self.interval {
-            (self.number, self.published) = (self.number + 1, Instant::now());
+            self.number = self.number + 1;
+            self.published = Instant::now();
             let message = MessageLine { publisher: held.key.clone(), number: self.number.into(), qos: self.qos };
             let device = self.audience.device(holder.shared, self.number.into());
             let line = Operation { device, message: Some(message), ..begun(holder, held, Op::Publish) };

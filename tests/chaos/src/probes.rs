@@ -17,7 +17,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Holds connections at one node. During the fault it closes them one by one, and queries the other nodes about them.
 pub(crate) fn leave(shared: &Shared, worker: usize, _: StdRng) {
-    let (holder, nodes) = (Holder { shared, worker }, shared.node_count());
+    let holder = Holder { shared, worker };
+    let nodes = shared.node_count();
     let home = shared.home(worker);
     let connect = |number| {
         let key = format!("{}-leaver-{home}-{number}", shared.cell);
@@ -48,7 +49,8 @@ pub(crate) fn leave(shared: &Shared, worker: usize, _: StdRng) {
 /// Starts one persistent session after another at one node. A client id is retried until it is served, so that working
 /// groups cannot hide a stalled one.
 pub(crate) fn probe(shared: &Shared, worker: usize, _: StdRng) {
-    let (holder, home) = (Holder { shared, worker }, worker % shared.node_count());
+    let holder = Holder { shared, worker };
+    let home = worker % shared.node_count();
     let mut served = 0;
     while shared.phase() == RUN {
         let key = format!("{}-probe-{home}-{served}", shared.cell);

@@ -117,7 +117,8 @@ pub fn run(
     let nodes = cell.nodes(nodes);
     let options = Options { nodes, partitions: cell.partitions(nodes), ..options };
     let recorder = Arc::new(Recorder::new(began));
-    let (mut ready_ms, mut disks) = (None, BTreeMap::new());
+    let mut ready_ms = None;
+    let mut disks = BTreeMap::new();
     let whole = catch_unwind(AssertUnwindSafe(|| {
         disks = course(cell, seed, &options, &recorder, &mut ready_ms, logs);
     }));

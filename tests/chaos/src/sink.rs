@@ -46,7 +46,8 @@ impl SinkTraffic {
         }
         let stop = Arc::new(AtomicBool::new(false));
         let spawn = |index| {
-            let (nodes, stop) = (nodes.clone(), stop.clone());
+            let nodes = nodes.clone();
+            let stop = stop.clone();
             thread::spawn(move || publish(index, &nodes, &stop))
         };
         SinkTraffic { publishers: (0..PUBLISHERS).map(spawn).collect(), target, stop }
@@ -63,7 +64,8 @@ impl SinkTraffic {
         let mut received: BTreeMap<usize, BTreeSet<u64>> = BTreeMap::new();
         for request in self.target.take_accepted() {
             let (index, number) = str::from_utf8(&request.body).unwrap().split_once(' ').unwrap();
-            let (index, number): (usize, u64) = (index.parse().unwrap(), number.parse().unwrap());
+            let index: usize = index.parse().unwrap();
+            let number: u64 = number.parse().unwrap();
             let numbers = received.entry(index).or_default();
             let is_late = numbers.last() > Some(&number) && acknowledged[index].contains(&number);
             assert!(
@@ -89,7 +91,8 @@ impl Drop for SinkTraffic {
 
 /// Publishes each number once, and moves to the next node after a failure.
 fn publish(index: usize, nodes: &[SocketAddr], stop: &AtomicBool) -> BTreeSet<u64> {
-    let (mut acknowledged, mut numbers) = (BTreeSet::new(), 0..);
+    let mut acknowledged = BTreeSet::new();
+    let mut numbers = 0..;
     let connect = user_connect(Version::V5, &format!("exporter-{index}"));
     for node in nodes.iter().cycle().skip(index).take_while(|_| !stop.load(Ordering::SeqCst)) {
         deadline::pause();

@@ -11,7 +11,8 @@ pub(crate) const STAYERS: usize = 3;
 
 /// Holds one connection, and then asks the other nodes about it until the cell comes to rest.
 pub(crate) fn stay(shared: &Shared, worker: usize, _: StdRng) {
-    let (holder, home) = (Holder { shared, worker }, shared.home(worker));
+    let holder = Holder { shared, worker };
+    let home = shared.home(worker);
     let key = format!("{}-stayer-{home}", shared.cell);
     let mut held = holder.connect(&key, home, true);
     while let Some(present) = held.take() {

@@ -29,7 +29,8 @@ pub fn compare(loss_percent: u32) {
     let listeners = format!("mqtts = \"0.0.0.0:{TLS_PORT}\"\n");
     let options = Options { nodes: 1, replicas: 1, quic: true, listeners, ..Options::alone("measures latency") };
     let cluster = Cluster::in_namespaces(options);
-    let (network, quic) = (cluster.network.as_ref().unwrap(), cluster.nodes[0].addresses.mqtt);
+    let network = cluster.network.as_ref().unwrap();
+    let quic = cluster.nodes[0].addresses.mqtt;
     network.disable_segmentation_offload(0);
     let _delay = packets::hold_back_from_clients(network, 0, ROUND_TRIP_MS);
     if loss_percent > 0 {
@@ -48,8 +49,10 @@ pub fn compare(loss_percent: u32) {
                 times.get(times.len() * percent / 100).map_or(0, |time| time.as_millis())
             };
             let both = |of: fn(&Samples) -> &Vec<Duration>| format!("{} and {} ms", ms(of, 50), ms(of, 99));
-            let (connects, publishes) = (both(|one| &one.connects), both(|one| &one.publishes));
-            let (burst, failures) = (ms(|one| &one.bursts, 50), all.iter().map(|one| one.failures).sum::<usize>());
+            let connects = both(|one| &one.connects);
+            let publishes = both(|one| &one.publishes);
+            let burst = ms(|one| &one.bursts, 50);
+            let failures = all.iter().map(|one| one.failures).sum::<usize>();
             println!("| {name} | {loss_percent} % | {connects} | {publishes} | {burst} ms | {failures} |");
         }
     });

@@ -279,7 +279,8 @@ impl Cluster {
                 Ok(metrics::samples(node.addresses.admin, name)?.iter().map(|sample| sample.value).sum())
             };
             until(&format!("{} calls all peers directly", node.name), READY_WITHIN, || {
-                let (links, relayed) = (total("rollcall_mesh_links")?, total("rollcall_mesh_relayed_pairs")?);
+                let links = total("rollcall_mesh_links")?;
+                let relayed = total("rollcall_mesh_relayed_pairs")?;
                 let is_direct = links == (self.nodes.len() - 1) as f64 && relayed == 0.0;
                 if is_direct { Ok(()) } else { Err(format!("{links} links, {relayed} relayed peers")) }
             });
@@ -433,7 +434,8 @@ fn addresses_of(place: usize, network: Option<&Network>) -> Addresses {
     let own = |ip: IpAddr, port: u16| SocketAddr::new(ip, port);
     match network {
         Some(network) => {
-            let (clients, peers) = (network.client_address(place), network.peer_address(place));
+            let clients = network.client_address(place);
+            let peers = network.peer_address(place);
             Addresses {
                 mqtt: own(clients, 1883),
                 ws: own(clients, 8083),

@@ -151,7 +151,8 @@ pub fn keep_alive_tls(
     let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     Ok(move || {
         stream.write_all(request.as_bytes()).ok()?;
-        let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut received = Vec::new();
+        let mut buffer = [0; 4096];
         loop {
             let count = stream.read(&mut buffer).ok().filter(|count| *count > 0)?;
             received.extend_from_slice(&buffer[..count]);

@@ -93,7 +93,8 @@ pub fn paho_c() -> bool {
 /// # Errors
 /// What the compiler said.
 pub fn compile_with_paho_c(source: &Path, program: &Path) -> Result<(), String> {
-    let (source, program) = (source.to_string_lossy(), program.to_string_lossy());
+    let source = source.to_string_lossy();
+    let program = program.to_string_lossy();
     let arguments = ["-O1", "-Wall", "-Wextra", "-Werror", &source, "-o", &program, "-lpaho-mqtt3c", "-lpthread"];
     run("cc", &arguments).map(drop)
 }

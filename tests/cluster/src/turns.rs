@@ -65,7 +65,8 @@ impl Turn {
     fn write_time(&self) {
         let Some(file) = std::env::var_os(TIMES_VARIABLE) else { return };
         let thread = std::thread::current();
-        let (seconds, test) = (self.began.elapsed().as_secs_f64(), thread.name().unwrap_or("?"));
+        let seconds = self.began.elapsed().as_secs_f64();
+        let test = thread.name().unwrap_or("?");
         let line = format!("{seconds:6.1} {} {test}\n", self.places);
         let written = std::fs::OpenOptions::new().create(true).append(true).open(file);
         if let Err(error) = written.and_then(|mut file| file.write_all(line.as_bytes())) {

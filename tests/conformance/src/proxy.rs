@@ -47,7 +47,8 @@ impl Proxy {
         let address = listener.local_addr()?;
         let ended = Arc::new(AtomicBool::new(false));
         let open = Arc::new(Mutex::new(Vec::new()));
-        let (told, opened) = (Arc::clone(&ended), Arc::clone(&open));
+        let told = Arc::clone(&ended);
+        let opened = Arc::clone(&open);
         let accepting = thread::spawn(move || {
             let mut relays = Vec::new();
             for client in listener.incoming().flatten() {
@@ -92,13 +93,16 @@ fn relay(
     open.lock().unwrap_or_else(PoisonError::into_inner).extend([client.try_clone()?, broker.try_clone()?]);
     let link = Link { breakage, is_v5: Arc::new(AtomicBool::new(false)) };
     if breakage.is_of_websockets() {
-        let (client_end, broker_end) = (client.try_clone()?, broker.try_clone()?);
+        let client_end = client.try_clone()?;
+        let broker_end = broker.try_clone()?;
         return Ok([
             thread::spawn(move || websocket::to_broker(client, broker, breakage)),
             thread::spawn(move || websocket::to_client(broker_end, client_end, breakage)),
         ]);
     }
-    let (client_end, broker_end, other_link) = (client.try_clone()?, broker.try_clone()?, link.clone());
+    let client_end = client.try_clone()?;
+    let broker_end = broker.try_clone()?;
+    let other_link = link.clone();
     Ok([
         thread::spawn(move || to_broker(client, broker, &link)),
         thread::spawn(move || to_client(broker_end, client_end, &other_link)),

@@ -60,7 +60,8 @@ pub fn search(
     plan: Plan,
     mut check: impl FnMut(&[u8]) -> Result<u64, String>,
 ) -> Result<Report, Failure> {
-    let (began, mut random) = (Instant::now(), Random::new(plan.seed));
+    let began = Instant::now();
+    let mut random = Random::new(plan.seed);
     let mut pool = target.examples.to_vec();
     let mut shapes = HashSet::new();
     let mut case = 0;
@@ -106,7 +107,8 @@ fn smaller(
     mut input: Vec<u8>,
     mut wrong: String,
 ) -> (Vec<u8>, String) {
-    let (mut piece, mut tries) = (input.len() / 2, 0);
+    let mut piece = input.len() / 2;
+    let mut tries = 0;
     while piece > 0 {
         let mut place = 0;
         while place + piece <= input.len() {

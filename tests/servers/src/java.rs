@@ -115,7 +115,8 @@ impl Process {
     #[expect(clippy::disallowed_methods, reason = "sleeps between two checks of a condition")]
     pub(crate) fn pause(&mut self) {
         self.signal("STOP");
-        let (threads, deadline) = (format!("/proc/{}/task", self.child.id()), Instant::now() + START_TIMEOUT);
+        let threads = format!("/proc/{}/task", self.child.id());
+        let deadline = Instant::now() + START_TIMEOUT;
         let is_running = |thread: fs::DirEntry| {
             fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| !stat.contains(") T "))
         };

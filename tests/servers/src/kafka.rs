@@ -179,8 +179,11 @@ fn configuration(java: &Java, ports: &Ports, options: &KafkaOptions) -> String {
         .iter()
         .map(|(name, own, other)| (format!("{name}://{}", address(*own)), format!("{name}://{}", address(*other))))
         .unzip();
-    let (bound, advertised) = (bound.join(","), advertised.join(","));
-    let (controller, data, auto_create) = (address(ports.controller), java.path("data"), options.auto_create_topics);
+    let bound = bound.join(",");
+    let advertised = advertised.join(",");
+    let controller = address(ports.controller);
+    let data = java.path("data");
+    let auto_create = options.auto_create_topics;
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
     format!(
         "process.roles=broker,controller

@@ -62,7 +62,9 @@ impl Postgres {
     /// Starts an asynchronous streaming standby with the default options.
     #[must_use]
     pub fn start_standby(&self) -> Postgres {
-        let (home, programs, port) = (Home::create(), self.programs.clone(), free_port());
+        let home = Home::create();
+        let programs = self.programs.clone();
+        let port = free_port();
         let primary = format!("host={} port={} user={SUPERUSER}", self.home.path(""), self.port);
         let arguments = ["-D", "data", "-d", &primary, "--write-recovery-conf", "--checkpoint=fast", "--no-sync"];
         output(home.command(&programs.join("pg_basebackup")).args(arguments)).expect("pg_basebackup failed");
@@ -170,7 +172,8 @@ fn configure(home: &Home, port: u16, options: &PostgresOptions) {
         "fsync = off\njit = off\npassword_encryption = 'scram-sha-256'".to_owned(),
     ];
     if let Some(tls) = &options.tls {
-        let (certificate, key) = (home.write("server.crt", &tls.certificate), home.write("server.key", &tls.key));
+        let certificate = home.write("server.crt", &tls.certificate);
+        let key = home.write("server.key", &tls.key);
         lines.push(format!("ssl = on\nssl_cert_file = '{certificate}'\nssl_key_file = '{key}'"));
     }
     lines.extend(options.client_ca.iter().map(|ca| format!("ssl_ca_file = '{}'", home.write("ca.crt", ca))));

@@ -39,7 +39,8 @@ impl RocketMq {
     pub fn start(test: &str, options: &RocketMqOptions) -> Option<RocketMq> {
         let java =
             Java::prepare(test, "rocketmq-5.5.0", &["RemotingProtocolServer", "RocketMqServer", "RocketMqTool"])?;
-        let (name_server_port, grpc_port) = (free_port(), free_port());
+        let name_server_port = free_port();
+        let grpc_port = free_port();
         // The broker also listens two ports below its own.
         let broker_port = free_ports(3) + 2;
         configure(&java, options, name_server_port, broker_port, grpc_port);
@@ -132,7 +133,8 @@ fn spawn(java: &Java) -> Process {
 fn configure(java: &Java, options: &RocketMqOptions, name_server_port: u16, broker_port: u16, grpc_port: u16) {
     let name_server = address(name_server_port);
     java.write("namesrv.conf", &format!("bindAddress=127.0.0.1\nlistenPort={name_server_port}\n"));
-    let (replication_port, store) = (free_port(), java.path("store"));
+    let replication_port = free_port();
+    let store = java.path("store");
     let broker = format!(
         r#"brokerClusterName=test
         brokerName=broker
@@ -159,7 +161,8 @@ fn configure(java: &Java, options: &RocketMqOptions, name_server_port: u16, brok
     );
     java.write("broker.conf", &broker);
     let tls = options.tls.as_ref().map_or_else(String::new, |TlsIdentity { certificate, key }| {
-        let (certificate, key) = (java.write("certificate.pem", certificate), java.write("key.pem", key));
+        let certificate = java.write("certificate.pem", certificate);
+        let key = java.write("key.pem", key);
         format!(r#""tlsTestModeEnable": false, "tlsCertPath": "{certificate}", "tlsKeyPath": "{key}","#)
     });
     let authentication = options.authentication;

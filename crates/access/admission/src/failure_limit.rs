@@ -99,7 +99,9 @@ impl FailureLimit {
         if !self.enabled {
             return;
         }
-        let (bucket, name, now) = (self.bucket(source, username), self.name_key(source, username), Instant::now());
+        let bucket = self.bucket(source, username);
+        let name = self.name_key(source, username);
+        let now = Instant::now();
         self.all_failures.charge(bucket);
         if !self.has_failed_recently(source, username) {
             self.first_failures.charge(bucket);
@@ -161,7 +163,8 @@ mod tests {
 
     #[test]
     fn guessing_across_names_ends_the_fast_checks_of_that_address() {
-        let (limit, source) = (FailureLimit::new(1), IpAddr::from([192, 0, 2, 1]));
+        let limit = FailureLimit::new(1);
+        let source = IpAddr::from([192, 0, 2, 1]);
         for name in 0..FAST_MISSES_FACTOR {
             assert!(limit.allows_fast_check(source, "next"));
             limit.record_fast_check_miss(source, &name.to_string());

@@ -41,7 +41,8 @@ impl<K: Copy + Eq + Hash> KeyedLimit<K> {
         if self.blocked.lock().is_empty() {
             return None;
         }
-        let (key, now) = (key(), Instant::now());
+        let key = key();
+        let now = Instant::now();
         let until = *self.blocked.lock().get(&key)?;
         (until > now).then(|| whole_seconds(until - now))
     }

@@ -202,7 +202,8 @@ impl ShareLimiter {
         let state = self.state.load();
         let State::Limited(bucket) = &**state else { return self.charge(1) };
         let refusal = |wait| QuotaRefusal::OverQuota { retry_after_ms: whole_milliseconds(wait) };
-        let (now, from) = (self.now(), self.low_priority_from.load(Ordering::Relaxed));
+        let now = self.now();
+        let from = self.low_priority_from.load(Ordering::Relaxed);
         if now < from {
             return Err(refusal(Duration::from_nanos(from - now)));
         }
@@ -258,7 +259,8 @@ impl State {
 impl Bucket {
     /// Returns the pause after an attempt that left `remaining` tokens, or was refused with a delay.
     fn low_priority_pause(&self, remaining: Result<u32, Duration>, spent_last_second: u64) -> Duration {
-        let (rate, burst) = (self.per_second.get(), self.burst.get());
+        let rate = self.per_second.get();
+        let burst = self.burst.get();
         let refill_time = |tokens: u32| Duration::from_secs(tokens.into()) / rate;
         let used = match remaining {
             Ok(remaining) => burst.saturating_sub(remaining),
@@ -374,11 +376,14 @@ mod tests {
     #[test]
     fn threads_that_use_credit_admit_exactly_the_available_tokens() {
         for threads in [1, 2, CREDIT_DIVISOR] {
-            let (limiter, mut admitted, mut rounds) = (limiter_with_tokens(10_000), 0, 0);
+            let limiter = limiter_with_tokens(10_000);
+            let mut admitted = 0;
+            let mut rounds = 0;
             while limiter.charge(1).is_ok() {
                 let credit = limiter.credit().expect("a limit");
                 (0..threads).for_each(|_| limiter.force_charge(credit));
-                (admitted, rounds) = (admitted + 1 + threads * credit, rounds + 1);
+                admitted = admitted + 1 + threads * credit;
+                rounds = rounds + 1;
             }
             assert_eq!((admitted, limiter.debt(), limiter.credit()), (10_000, 0.0, Some(0)), "{threads} threads");
             assert!(rounds < 300, "{rounds}");

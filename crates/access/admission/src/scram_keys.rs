@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn each_derivation_uses_a_new_salt() {
-        let (one, other) = (derive_scram_keys("secret0"), derive_scram_keys("secret0"));
+        let one = derive_scram_keys("secret0");
+        let other = derive_scram_keys("secret0");
         assert_ne!(one.salt, other.salt);
         assert_ne!(one.stored_key, other.stored_key);
         assert_eq!(derive_keys("secret0", &one.salt, ITERATIONS), one);

@@ -62,7 +62,8 @@ impl ClaimRules {
         if field == TokenField::Username && required.iter().any(|(_, value)| value.uses_username()) {
             return Err(SetupError::new("claims cannot use ${Username} when the token is sent as the user name"));
         }
-        let (username_claim, acl_claim) = (username_claim.to_owned(), acl_claim.to_owned());
+        let username_claim = username_claim.to_owned();
+        let acl_claim = acl_claim.to_owned();
         Ok(ClaimRules { field, required, username_claim, acl_claim, leeway_s })
     }
 

@@ -30,7 +30,9 @@ impl<'a> DeviceToken<'a> {
     pub fn parse(password: &'a [u8]) -> Result<Self, &'static str> {
         let text = std::str::from_utf8(password).map_err(|_| "it is not UTF-8")?;
         let fields = text.strip_prefix(DEVICE_TOKEN_PREFIX).ok_or("it does not start with SharedAccessSignature")?;
-        let (mut resource, mut signature, mut expiry) = (None, None, None);
+        let mut resource = None;
+        let mut signature = None;
+        let mut expiry = None;
         for field in fields.split('&') {
             let (slot, value) = match field.split_once('=').ok_or("a field is not of the form name=value")? {
                 ("sr", value) => (&mut resource, value),
@@ -42,7 +44,8 @@ impl<'a> DeviceToken<'a> {
                 return Err("a field appears twice");
             }
         }
-        let (resource, expiry) = (resource.ok_or("sr is missing")?, expiry.ok_or("se is missing")?);
+        let resource = resource.ok_or("sr is missing")?;
+        let expiry = expiry.ok_or("se is missing")?;
         let signature: Vec<u8> = percent_decode_str(signature.ok_or("sig is missing")?).collect();
         let signature = STANDARD.decode(signature).map_err(|_| "sig is not URL-encoded Base64")?;
         let expires_at_s = expiry.parse().ok().filter(|_| expiry.bytes().all(|byte| byte.is_ascii_digit()));

@@ -354,7 +354,8 @@ async fn parse_response(
     response: Response,
     presented: &PresentedCredentials<'_>,
 ) -> Result<AuthenticationResult, ServiceError> {
-    let (status, now) = (response.status(), UNIX_EPOCH.elapsed().unwrap_or_default());
+    let status = response.status();
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     if status == StatusCode::NO_CONTENT {
         return Ok(Grant::default().apply(presented, now));
     }

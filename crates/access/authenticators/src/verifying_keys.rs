@@ -121,7 +121,9 @@ impl VerifyingKeys {
         // name.
         let mut signature = Validation::new(algorithm);
         signature.required_spec_claims.clear();
-        (signature.validate_exp, signature.validate_nbf, signature.validate_aud) = (false, false, false);
+        signature.validate_exp = false;
+        signature.validate_nbf = false;
+        signature.validate_aud = false;
         let fitting = self.keys.iter().filter(|key| key.matches(key_id, algorithm));
         fitting.filter_map(|key| decode(token, &key.key, &signature).ok()).map(|token| token.claims).next()
     }

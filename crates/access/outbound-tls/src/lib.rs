@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn an_error_identifies_the_invalid_input() {
-        let ((certificate, key), (_, other_key)) = (certificate_and_key(), certificate_and_key());
+        let (certificate, key) = certificate_and_key();
+        let (_, other_key) = certificate_and_key();
         assert!(matches!(build(&key, &certificate, &key), Err(TlsError::Authorities(_))));
         assert!(matches!(build(&certificate, "", &key), Err(TlsError::Certificate(_))));
         assert!(matches!(build(&certificate, &certificate, &other_key), Err(TlsError::Key(_))));

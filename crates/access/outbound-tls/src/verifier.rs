@@ -99,7 +99,8 @@ pub(crate) fn is_authority_with_name(certificate: &CertificateDer<'_>, name: &Se
 }
 
 fn check_validity_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    let (validity, now) = (certificate.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+    let validity = certificate.validity();
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     if now < validity.not_before.timestamp() {
         return Err(CertificateError::NotValidYet);
     }
@@ -162,7 +163,8 @@ mod tests {
 
     #[test]
     fn a_server_may_present_the_configured_authority_if_it_has_the_key() {
-        let ((own, key), (other, other_key)) = (authority(|_| ()), authority(|_| ()));
+        let (own, key) = authority(|_| ());
+        let (other, other_key) = authority(|_| ());
         assert_eq!(handshake(&own, &own, &key), Ok(()));
         assert_eq!(handshake(&own, &own, &other_key), Err(Error::from(CertificateError::BadSignature)));
         assert!(handshake(&own, &other, &other_key).is_err());

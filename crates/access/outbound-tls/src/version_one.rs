@@ -24,7 +24,8 @@ impl<'a> VersionOne<'a> {
         authorities: &[CertificateDer<'_>],
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), CertificateError> {
-        let (signed, signature) = (self.0.tbs_certificate.as_ref(), &self.0.signature_value.data);
+        let signed = self.0.tbs_certificate.as_ref();
+        let signature = &self.0.signature_value.data;
         let mut authorities = authorities.iter().filter_map(|der| parse_x509_certificate(der).ok());
         let is_trusted = authorities
             .any(|(_, one)| one.subject() == self.0.issuer() && has_signed(&one, signed, signature, algorithms.all));

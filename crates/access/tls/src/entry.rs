@@ -99,7 +99,8 @@ impl CertificateEntry {
                 Some(ClientAuth { verifier: verifier(&all, provider)?, ..client_auth.clone() })
             }
         };
-        let (key, server_names) = (self.key.clone(), self.server_names.clone());
+        let key = self.key.clone();
+        let server_names = self.server_names.clone();
         Ok(CertificateEntry { key, server_names, authorities: self.authorities.clone(), client_auth })
     }
 

@@ -26,7 +26,8 @@ pub(crate) struct KnownIssuer {
 impl KnownIssuer {
     pub(crate) fn parse(der: &[u8]) -> Option<KnownIssuer> {
         let (_, parsed) = parse_x509_certificate(der).ok()?;
-        let (subject, key) = (parsed.subject().as_raw(), parsed.public_key().raw);
+        let subject = parsed.subject().as_raw();
+        let key = parsed.public_key().raw;
         Some(KnownIssuer {
             id: Sha256::digest([subject, key].concat()).into(),
             subject: subject.to_vec(),

@@ -31,7 +31,8 @@ struct Cache {
 impl BlockedProxyNames {
     #[must_use]
     pub fn contains(&self, state: &ClusterState, fingerprint: &[u8]) -> bool {
-        let (access, revision) = (state.access(), state.permissions_revision());
+        let access = state.access();
+        let revision = state.permissions_revision();
         let certificates = access.certificates().len();
         let mut cache = self.0.lock();
         if (cache.revision, cache.certificates) != (revision, certificates) {
@@ -48,7 +49,8 @@ impl BlockedProxyNames {
 #[must_use]
 pub fn proxy_names_blocked_with(state: &ClusterState, proposed: &RevocationList) -> RevocationList {
     let others = state.revocation_lists().iter().filter(|list| list.id != proposed.id);
-    let (access, listed) = (state.access(), ListedCertificates::with_lists(state, others.chain([proposed]).collect()));
+    let access = state.access();
+    let listed = ListedCertificates::with_lists(state, others.chain([proposed]).collect());
     let names = deadlines(access.certificates(), |id| access.is_certificate_trusted(id), |one| listed.contains(one));
     let blocked = names.into_iter().filter(|(_, after_s)| has_passed(*after_s));
     let serials = SerialSet::new(blocked.map(|(fingerprint, _)| fixed_serial(&fingerprint)).collect());

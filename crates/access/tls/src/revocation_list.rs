@@ -125,12 +125,14 @@ fn find_issuer(
     attached: &[Vec<u8>],
 ) -> Result<IssuerId, RevocationListError> {
     let parse = |all: &[Vec<u8>]| all.iter().filter_map(|der| KnownIssuer::parse(der)).collect::<Vec<_>>();
-    let (trusted, attached) = (parse(trusted), parse(attached));
+    let trusted = parse(trusted);
+    let attached = parse(attached);
     let known: Vec<&KnownIssuer> = trusted.iter().chain(&attached).collect();
     let is_trusted = |id: IssuerId| trusted.iter().any(|one| one.id == id);
     let is_below_trusted =
         |one: &KnownIssuer| chain_of_authority(one, &known).iter().any(|link| is_trusted(link.issuer));
-    let (name, algorithm) = (distinguished_name(list.issuer()), &list.signature_algorithm);
+    let name = distinguished_name(list.issuer());
+    let algorithm = &list.signature_algorithm;
     if implementations(algorithm).is_empty() {
         return Err(RevocationListError::Algorithm(algorithm.algorithm.to_string()));
     }
@@ -195,9 +197,10 @@ mod tests {
 
     #[test]
     fn any_encoding_is_read_and_a_truncated_file_is_rejected() {
-        let (trusted, parsed) = ([certificate("root")], Pem::parse(pem("full").as_bytes()).unwrap());
-        let (der, saved) =
-            (parsed.revocation_lists().unwrap()[0], format!("\u{feff}{}", pem("full").replace('\n', "\r\n")));
+        let trusted = [certificate("root")];
+        let parsed = Pem::parse(pem("full").as_bytes()).unwrap();
+        let der = parsed.revocation_lists().unwrap()[0];
+        let saved = format!("\u{feff}{}", pem("full").replace('\n', "\r\n"));
         for file in [der, saved.as_bytes()] {
             assert_eq!(verify_revocation_list(file, &trusted).unwrap(), verify("full", "root").unwrap());
         }

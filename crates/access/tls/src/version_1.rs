@@ -37,7 +37,8 @@ impl Issuer {
     pub(crate) fn parse(der: &CertificateDer<'_>) -> Option<Issuer> {
         let (_, authority) = parse_x509_certificate(der.as_ref()).ok()?;
         let is_unconstrained = matches!(authority.name_constraints(), Ok(None));
-        let (subject, key) = (authority.subject().as_raw().to_vec(), authority.public_key().raw.to_vec());
+        let subject = authority.subject().as_raw().to_vec();
+        let key = authority.public_key().raw.to_vec();
         is_unconstrained.then_some(Issuer { subject, key: key.into() })
     }
 }
@@ -157,7 +158,8 @@ mod tests {
     fn the_setting_issuer_signature_and_dates_are_checked() {
         let [ca, constrained, namesake, device, sha1] = fixtures();
         let fields = parse_certificate(&device).unwrap();
-        let (start, end) = (fields.not_before_s, fields.not_after_s);
+        let start = fields.not_before_s;
+        let end = fields.not_after_s;
         assert_eq!(verify(&ca, &device, start, true), Ok(()));
         for (result, cause) in [
             (verify(&ca, &device, start, false), "client_certificate_v1"),

@@ -77,7 +77,8 @@ fn a_certificate_that_clients_would_refuse_is_refused_with_the_cause() {
 fn ca_certificates_joined_without_a_newline_are_all_loaded() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), "a", "a.example");
-    let (works, depot) = (authority("works"), authority("depot"));
+    let works = authority("works");
+    let depot = authority("depot");
     let both = folder.path().join("both.pem");
     fs::write(&both, format!("{}{}", works.pem().trim_end(), depot.pem())).unwrap();
     let certificates = Certificates::load(vec![files(folder.path(), "a", &[], Some(both))]).unwrap();

@@ -11,7 +11,8 @@ const SEQUENCES: [&str; 4] = ["01234567890", "09876543210", "abcdefghijklmnopqrs
 /// Returns why the password is easy to guess, if it is.
 #[must_use]
 pub fn password_weakness(username: &str, password: &str) -> Option<&'static str> {
-    let (name, lower) = (username.to_lowercase(), password.to_lowercase());
+    let name = username.to_lowercase();
+    let lower = password.to_lowercase();
     let word = lower.trim_end_matches(|c: char| !c.is_alphabetic());
     if password.chars().count() < CHARS_MIN {
         Some("the password is weak: it has fewer than 8 characters")

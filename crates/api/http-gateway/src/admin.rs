@@ -131,7 +131,8 @@ impl AdminService {
             return Box::pin(async move { Ok(response.await) });
         }
         if request.path() == "/metrics" && matches!(*request.method(), Method::GET | Method::HEAD) {
-            let (thread, probes) = (Rc::clone(&self.worker), self.probes.clone());
+            let thread = Rc::clone(&self.worker);
+            let probes = self.probes.clone();
             return Box::pin(async move { Ok(into_buffered(scrape(&thread, &probes, &request).await)) });
         }
         let response = console::respond(&request).unwrap_or_else(|| self.respond(request.method(), request.path()));

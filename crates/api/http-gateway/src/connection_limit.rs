@@ -89,7 +89,9 @@ struct Activity {
 impl State {
     /// Asks the longest-idle connection to close. Returns false if none may be evicted.
     fn evict(&mut self, shortage: Shortage) -> bool {
-        let (now, last_id, mut after) = (Instant::now(), self.last_id, Bound::<IdleKey>::Unbounded);
+        let now = Instant::now();
+        let last_id = self.last_id;
+        let mut after = Bound::<IdleKey>::Unbounded;
         let must_stay = |(listed_at, id): IdleKey, activity: &Activity| {
             activity
                 .idle

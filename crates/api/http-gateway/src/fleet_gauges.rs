@@ -22,7 +22,8 @@ pub(crate) async fn read(deps: &Dependencies) -> Option<FleetSummaries> {
 }
 
 fn leads_cluster(membership: &dyn Membership) -> bool {
-    let (leader, name) = (membership.leader(), membership.local_node_name());
+    let leader = membership.leader();
+    let name = membership.local_node_name();
     membership.members().iter().any(|member| Some(member.id) == leader && member.name == name)
 }
 

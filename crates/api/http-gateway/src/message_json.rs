@@ -6,7 +6,8 @@ use rollcall_types::{Message, MessageProperties};
 
 pub fn message_response(message: Message) -> api::Message {
     let (payload, payload_base64) = payload_fields(message.payload);
-    let (qos, retain) = (message.qos as u8, message.retain);
+    let qos = message.qos as u8;
+    let retain = message.retain;
     let properties = properties_response(message.properties);
     api::Message { topic: message.topic, payload, payload_base64, qos, retain, properties }
 }

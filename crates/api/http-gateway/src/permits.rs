@@ -49,7 +49,8 @@ mod tests {
     #[test]
     fn permits_are_limited_and_released_on_drop() {
         let permits = Permits::new(2);
-        let (first, second) = (permits.try_acquire(), permits.try_acquire());
+        let first = permits.try_acquire();
+        let second = permits.try_acquire();
         assert!(first.is_some() && second.is_some() && permits.clone().try_acquire().is_none());
         drop(first);
         assert!(permits.try_acquire().is_some());

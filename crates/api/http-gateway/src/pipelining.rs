@@ -20,7 +20,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Runs the dispatcher, and pauses between its polls while `take_progress` returns false.
 pub(crate) async fn pace(mut dispatcher: impl Future<Output = ()> + Unpin, take_progress: impl Fn() -> bool) {
-    let (mut idle_polls, mut stalled_since) = (0_u32, None::<Instant>);
+    let mut idle_polls = 0_u32;
+    let mut stalled_since = None::<Instant>;
     let mut pause: Option<Pin<Box<Sleep>>> = None;
     poll_fn(|context| {
         if let Some(timer) = &mut pause {
@@ -31,7 +32,8 @@ pub(crate) async fn pace(mut dispatcher: impl Future<Output = ()> + Unpin, take_
             return Poll::Ready(());
         }
         if take_progress() {
-            (idle_polls, stalled_since) = (0, None);
+            idle_polls = 0;
+            stalled_since = None;
         } else if idle_polls < IDLE_POLLS_MAX {
             idle_polls += 1;
         } else {
@@ -49,7 +51,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_dispatcher_that_only_wakes_itself_is_polled_rarely_and_completes() {
-        let (mut polls, mut stalled_at, mut late_polls) = (0_u32, Instant::now(), 0_u32);
+        let mut polls = 0_u32;
+        let mut stalled_at = Instant::now();
+        let mut late_polls = 0_u32;
         let dispatcher = poll_fn(|context| {
             context.waker().wake_by_ref();
             polls += 1;

@@ -87,7 +87,9 @@ where
         .shutdown_timeout(settings.shutdown_timeout.as_secs().max(1))
         .disable_signals();
     for (listener, certificates) in listeners {
-        let (limit, handlers, signal) = (Arc::clone(&limit), handlers.clone(), builder.graceful_shutdown_signal());
+        let limit = Arc::clone(&limit);
+        let handlers = handlers.clone();
+        let signal = builder.graceful_shutdown_signal();
         let failures = failures.clone();
         let start_worker = move || {
             let signal = signal.clone();

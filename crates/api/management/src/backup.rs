@@ -138,7 +138,8 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
     };
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let backups = Arc::clone(&call.deps.backups);
-    let (by, source) = (call.caller.name().to_owned(), call.caller.source().to_owned());
+    let by = call.caller.name().to_owned();
+    let source = call.caller.source().to_owned();
     let restoring = call
         .deps
         .runtime

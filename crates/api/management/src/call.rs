@@ -72,7 +72,8 @@ impl Call<'_> {
     }
 
     pub(crate) fn change_request(&self, only_if: Condition, change: ManagedChange) -> AccessChangeRequest {
-        let (requested_by, source) = (self.caller.name().to_owned(), self.caller.source().to_owned());
+        let requested_by = self.caller.name().to_owned();
+        let source = self.caller.source().to_owned();
         AccessChangeRequest { requested_by, source, only_if, change }
     }
 

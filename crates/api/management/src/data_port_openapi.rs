@@ -264,7 +264,8 @@ mod tests {
     #[test]
     fn the_document_has_exactly_the_routes_and_methods_of_the_data_port() {
         let document = build();
-        let (mut routes, mut views) = (BTreeSet::new(), Vec::new());
+        let mut routes = BTreeSet::new();
+        let mut views = Vec::new();
         for (path, item) in document["paths"].as_object().unwrap() {
             let route = Route::from_path(path).unwrap();
             routes.insert(route);

@@ -46,7 +46,8 @@ async fn kick_all(clients: &dyn ClientControl, mut pending: BTreeSet<ClientId>, 
     };
     let mut results = stream::iter(pending.clone()).map(kick_one).buffer_unordered(CONCURRENCY);
     let deadline = tokio::time::Instant::now() + BATCH_TIMEOUT;
-    let (mut kicked, mut skipped) = (0, 0);
+    let mut kicked = 0;
+    let mut skipped = 0;
     while let Ok(Some((id, result))) = tokio::time::timeout_at(deadline, results.next()).await {
         match result {
             Ok(()) => kicked += 1,

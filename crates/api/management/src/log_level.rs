@@ -38,7 +38,8 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request) -> Result<Respon
     // Apply the change even if the audit record fails: an operator needs more logs most when there is no quorum.
     let node = call.deps.membership.local_node_name();
     let recorded = call.record_audit(AuditAction::SetLogLevel, &node.0, &wanted.directives).await.is_ok();
-    let (by, source) = (call.caller.name(), call.caller.source());
+    let by = call.caller.name();
+    let source = call.caller.source();
     tracing::warn!(by, source, recorded, directives = wanted.directives, "log level changed");
     Ok(get(call))
 }

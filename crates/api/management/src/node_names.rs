@@ -14,7 +14,8 @@ pub(super) struct NodeNames {
 impl NodeNames {
     pub(super) fn new(call: &Call<'_>) -> NodeNames {
         let membership = &call.deps.membership;
-        let (local, members) = (membership.local_node_name().0, membership.members());
+        let local = membership.local_node_name().0;
+        let members = membership.members();
         let down = members.iter().filter(|member| member.alive.is_none() && member.name.0 != local);
         let down = down.map(|member| member.id).collect();
         NodeNames { local, down, by_id: members.into_iter().map(|member| (member.id, member.name.0)).collect() }

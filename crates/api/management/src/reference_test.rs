@@ -76,7 +76,9 @@ fn the_page_has_every_call_of_the_management_api_with_its_role() {
     let mut of_kind = resource_routes(DynResourceKind::find("sinks").unwrap());
     of_kind.iter_mut().for_each(|route| route.path = route.path.replace("sinks", "{kind}"));
     for route in fixed_routes().iter().chain(&of_kind) {
-        let (method, path, role) = (route.method.as_str(), &route.path, role_name(route.role));
+        let method = route.method.as_str();
+        let path = &route.path;
+        let role = role_name(route.role);
         let (_, path) = calls(&format!("`{method} /{path}`")).remove(0);
         let roles =
             documented.iter().find(|(m, p, _)| (m.as_str(), p) == (method, &path)).map(|(.., roles)| roles.as_str());

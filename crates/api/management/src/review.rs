@@ -75,10 +75,11 @@ impl<'a> Review<'a> {
         if scratch.is_none() {
             deps.access.inspect_state(&mut |state| *scratch = Some(Box::new(state.clone())));
         }
-        let (state, AccessChangeRequest { only_if, change, .. }) =
-            (scratch.as_mut().ok_or(ChangeUnavailable)?, request);
+        let state = scratch.as_mut().ok_or(ChangeUnavailable)?;
+        let AccessChangeRequest { only_if, change, .. } = request;
         let request = ManagedRequest { by: Actor::default(), request: rand::random(), only_if, change };
-        let (index, at) = (state.applied(), state.time());
+        let index = state.applied();
+        let at = state.time();
         Ok(state.apply(index, ClusterCommand { at, change: ClusterChange::Manage(Box::new(request)) }))
     }
 

@@ -52,7 +52,8 @@ pub(super) async fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
 )]
 pub(super) async fn fleet_history(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), &["range_s"], UNKNOWN_FLEET_PARAMETER_ERROR)?;
-    let (range_s, key) = (range_s(&parameters)?, ResourceKey::new("fleets", name));
+    let range_s = range_s(&parameters)?;
+    let key = ResourceKey::new("fleets", name);
     if call.read_state(|state| state.resources().get(&key).is_none())? || !call.restriction().allows_fleet(name) {
         return Err(Problem::from(FleetError::UnknownFleet));
     }

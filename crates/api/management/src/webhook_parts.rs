@@ -48,7 +48,8 @@ fn condition(name: &str) -> String {
 
 pub(crate) fn rule(name: &str) -> Value {
     let outputs: Vec<String> = FIELDS.split_whitespace().map(|field| format!("payload.{field} AS {field}")).collect();
-    let (outputs, condition) = (outputs.join(", "), condition(name));
+    let outputs = outputs.join(", ");
+    let condition = condition(name);
     let sql = format!("SELECT {TEXT}, {outputs} FROM \"$rollcall-alerts/#\" {condition}");
     json!({"sql": sql, "dialect": "rollcall", "sinks": [name], "remark": REMARK})
 }
@@ -116,7 +117,8 @@ mod tests {
         for (field, value, expected) in
             [("enabled", json!(false), true), ("remark", json!(""), false), ("sinks", json!(["down", "b"]), false)]
         {
-            let (mut body, mut resources) = (rule("down"), Resources::default());
+            let mut body = rule("down");
+            let mut resources = Resources::default();
             body[field] = value;
             let content = DynResourceKind::of::<RuleKind>().validate(&body).unwrap();
             let put = ResourcePut { key: key.clone(), content, count_max: 1 };

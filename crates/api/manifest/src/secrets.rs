@@ -33,8 +33,10 @@ pub(crate) fn resolve(
     entry: &ManifestEntry,
     stored: &Fields,
 ) -> Result<Fields, Vec<InvalidResource>> {
-    let (mut fields, stored_leaves) = (entry.fields.clone(), leaves(stored));
-    let (mut errors, mut kept) = (Vec::new(), Vec::new());
+    let mut fields = entry.fields.clone();
+    let stored_leaves = leaves(stored);
+    let mut errors = Vec::new();
+    let mut kept = Vec::new();
     for (path, value) in leaves(&entry.fields) {
         let field = path.join(".");
         // A header may be a constant or a template.

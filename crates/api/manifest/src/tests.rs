@@ -27,7 +27,8 @@ fn read(text: &str) -> Result<Input, Vec<String>> {
 }
 
 fn cluster(id: u64) -> Snapshot {
-    let (users, policies) = ([("root".to_owned(), (Role::Admin, 1))].into(), vec![Policy::default_policy()]);
+    let users = [("root".to_owned(), (Role::Admin, 1))].into();
+    let policies = vec![Policy::default_policy()];
     Snapshot { users, policies, cluster_id: format!("{id:032x}"), format: 9, now_ms: id, ..Snapshot::default() }
 }
 
@@ -81,7 +82,8 @@ fn an_export_of_every_kind_gives_the_same_export_in_another_cluster() {
         let name = if kind.path == "fleets" { "trucks" } else { "out" };
         text += &format!("[{}]\n{name} = {}\n", kind.path, crate::toml_text::inline(&example));
     }
-    let (mut first, mut second) = (cluster(1), cluster(200));
+    let mut first = cluster(1);
+    let mut second = cluster(200);
     assert_eq!(apply(&mut first, &text, true).batches.len(), 1);
     let exported = to_toml(&export(&first));
     assert!(!exported.contains(&first.cluster_id) && !exported.contains("hidden"), "{exported}");
@@ -98,7 +100,8 @@ fn any_text_survives_the_file_with_any_line_ending() {
         let mut manifest = read("[fleets.a]").unwrap().manifest;
         let fields = json!({"a": text, "properties": {"from_env": text}, "user_properties": {"from_env": text},
                 "b": [{text: text}], "c": [u64::MAX, -1, 1e30]});
-        (manifest.entries[0].name, manifest.entries[0].fields) = (text.to_owned(), crate::fields::object(fields));
+        manifest.entries[0].name = text.to_owned();
+        manifest.entries[0].fields = crate::fields::object(fields);
         for ending in ["\n", "\r\n", "\r"] {
             assert!(read(&to_toml(&manifest).replace('\n', ending)).unwrap().manifest == manifest, "{text:?}");
         }
@@ -194,7 +197,8 @@ fn a_section_that_has_gone_with_its_last_entry_is_an_error_or_is_pruned_by_name(
     let mut cluster = cluster(1);
     apply(&mut cluster, &format!("{RULE}{SINK}{}", policies("a")), true);
     let prune = |sections: Option<&str>| {
-        let (manifest, prune_sections) = (read(SINK).unwrap().manifest, sections.map(|one| vec![one.to_owned()]));
+        let manifest = read(SINK).unwrap().manifest;
+        let prune_sections = sections.map(|one| vec![one.to_owned()]);
         Plan::new(&cluster, &GivenManifest { manifest, prune: true, prune_sections, ..GivenManifest::default() }, None)
     };
     let errors = prune(None).report.errors;
@@ -280,7 +284,8 @@ fn a_secret_loses_its_final_line_endings_and_keeps_its_spaces_with_a_warning() {
 
 #[test]
 fn a_reference_in_a_list_gives_one_item_per_line_and_stays_hidden() {
-    let (mut input, text) = (Input::default(), "[fleets.a]\nclient_ids = [{ from_file = \"ids\" }, \"x\\ny\"]");
+    let mut input = Input::default();
+    let text = "[fleets.a]\nclient_ids = [{ from_file = \"ids\" }, \"x\\ny\"]";
     input.add_file("m", text, &|_| Ok(Some("Client ID\r\nvan-1 \r\n\r\nvan-12\r\n".to_owned()))).unwrap();
     assert_eq!(input.manifest.entries[0].fields["client_ids"], serde_json::json!(["van-1", "van-12", "x\ny"]));
     let finding = crate::finding("fleets", "a", "client_ids", "no \"van-12\"");

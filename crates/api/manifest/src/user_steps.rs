@@ -39,7 +39,8 @@ impl UserSteps {
         let administrators: BTreeSet<_> = plan.administrators.iter().collect();
         let [mut deleted, mut others, mut admins, mut caller] = [const { Vec::new() }; 4];
         for ManifestChange { target, action, fields } in plan.changes.iter().filter(|one| one.target.section == USERS) {
-            let (name, delete) = (&target.name, *action == ChangeAction::Delete);
+            let name = &target.name;
+            let delete = *action == ChangeAction::Delete;
             let sets_password = *action == ChangeAction::Create || fields.iter().any(|one| one.field == PASSWORD);
             let step = match delete {
                 _ if plan.caller.as_ref() == Some(name) => &mut caller,

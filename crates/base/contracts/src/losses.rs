@@ -101,7 +101,8 @@ impl LossLedger {
             details.warned_at = Some(now);
             tracing::warn!(cause = reason.describe(count), "acknowledged messages are being lost");
         }
-        (details.total, details.latest) = (details.total + count, Some(subject));
+        details.total = details.total + count;
+        details.latest = Some(subject);
     }
 
     /// Returns the count since the node started, and the subject of the latest loss.
@@ -113,7 +114,8 @@ impl LossLedger {
 
     #[must_use]
     pub fn of_client(&self, client_id: &ClientId) -> Vec<ClientLoss> {
-        let (key, now) = (self.hasher.hash_one(client_id), Instant::now());
+        let key = self.hasher.hash_one(client_id);
+        let now = Instant::now();
         let find = |(reason, account): (&LossReason, &ReasonAccount)| {
             let (count, at) = account.details.lock().of_client(key, now)?;
             let at_ms = crate::wall_clock_before(at.elapsed()).unix_ms();
@@ -173,7 +175,8 @@ mod tests {
 
     #[test]
     fn many_clients_evict_only_idle_clients_with_the_same_reason() {
-        let (ledger, id) = (LossLedger::default(), |name: &str| ClientId::new(name).unwrap());
+        let ledger = LossLedger::default();
+        let id = |name: &str| ClientId::new(name).unwrap();
         let record = |reason, name: &str| ledger.record(Loss::of_client(reason, &id(name)), 1);
         record(LossReason::QueueFull, "0");
         for number in 0..3 * CLIENTS_MAX {

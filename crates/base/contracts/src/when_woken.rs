@@ -64,7 +64,9 @@ mod tests {
     #[test]
     fn the_future_is_polled_only_after_its_wake_up_or_by_another_task() {
         let task = || Arc::new(Signal { is_woken: AtomicBool::new(false), task: Waker::noop().clone() });
-        let (first, second, wakers) = (task(), task(), RefCell::new(Vec::new()));
+        let first = task();
+        let second = task();
+        let wakers = RefCell::new(Vec::new());
         let mut future = WhenWoken::new(poll_fn(|context| {
             wakers.borrow_mut().push(context.waker().clone());
             Poll::<()>::Pending

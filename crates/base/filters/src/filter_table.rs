@@ -142,7 +142,8 @@ impl<S: Ord, O> FilterTable<S, O> {
     /// Returns true if `test` accepts a session that subscribes to a topic that one of the filters matches. Filters with
     /// wildcards need a scan of the table.
     pub fn any_overlapping(&self, filters: &[String], test: impl Fn(&S) -> bool) -> bool {
-        let (mut found, mut patterns) = (false, Vec::<Vec<&str>>::new());
+        let mut found = false;
+        let mut patterns = Vec::<Vec<&str>>::new();
         for filter in filters {
             if filter.contains(['+', '#']) {
                 patterns.push(filter.split('/').collect());

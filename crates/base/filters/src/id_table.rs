@@ -106,7 +106,8 @@ mod tests {
         fn the_table_contains_inserted_ids_until_removal(steps in prop::collection::vec((any::<bool>(), 0_u32..40), 1..200)) {
             // A poor hash on purpose: long runs of places that belong together.
             let hash = |id: u32| u64::from(id % 5) * 7;
-            let (mut table, mut model) = (IdTable::default(), BTreeSet::new());
+            let mut table = IdTable::default();
+            let mut model = BTreeSet::new();
             for (put_in, id) in steps {
                 if put_in && model.insert(id) {
                     table.insert(id, hash);

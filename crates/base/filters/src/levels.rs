@@ -49,7 +49,8 @@ impl LevelInterner {
                 u32::try_from(self.entries.len() - 1).unwrap_or(NONE)
             }
         };
-        let (known, seed) = (&self.entries, self.seed);
+        let known = &self.entries;
+        let seed = self.seed;
         self.index.insert(id, |id| xxh3_64_with_seed(known[id as usize].text.as_bytes(), seed));
         id
     }
@@ -59,7 +60,8 @@ impl LevelInterner {
         let level = &mut self.entries[id as usize];
         level.ref_count -= 1;
         if level.ref_count == 0 {
-            let (known, seed) = (&self.entries, self.seed);
+            let known = &self.entries;
+            let seed = self.seed;
             self.index.remove(id, |id| xxh3_64_with_seed(known[id as usize].text.as_bytes(), seed));
             self.entries[id as usize].text = Box::default();
             self.free.push(id);

@@ -8,7 +8,8 @@ pub(crate) fn overlaps(left: &[&str], right: &[&str]) -> bool {
     if is_hidden(left) != is_hidden(right) {
         return false;
     }
-    let (mut left, mut right) = (left.iter().copied(), right.iter().copied());
+    let mut left = left.iter().copied();
+    let mut right = right.iter().copied();
     loop {
         match (left.next(), right.next()) {
             (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
@@ -33,7 +34,8 @@ mod tests {
             ("#", "$a/#", false),
         ] {
             for (stored, wanted) in [(one, other), (other, one)] {
-                let (mut table, filters) = (SubscriptionTable::<u8, ()>::new(), [wanted.to_owned()]);
+                let mut table = SubscriptionTable::<u8, ()>::new();
+                let filters = [wanted.to_owned()];
                 table.add(1, stored, ());
                 assert_eq!(table.any_overlapping(&filters, |_| true), expected, "{stored} and {wanted}");
                 assert!(!table.any_overlapping(&filters, |session| *session == 2));

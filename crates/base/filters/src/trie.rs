@@ -95,7 +95,8 @@ impl Trie {
     pub(crate) fn for_each_match(&self, topic: &str, mut visit: impl FnMut(u32)) {
         match topic.bytes().filter(|byte| *byte == b'/').count() + 1 {
             count @ ..=INLINE_LEVELS_MAX => {
-                let (mut levels, mut waiting) = ([None; INLINE_LEVELS_MAX], [(ROOT, 0); INLINE_LEVELS_MAX + 1]);
+                let mut levels = [None; INLINE_LEVELS_MAX];
+                let mut waiting = [(ROOT, 0); INLINE_LEVELS_MAX + 1];
                 self.walk(topic, &mut levels[..count], &mut waiting, &mut visit);
             }
             count => self.walk(topic, &mut vec![None; count], &mut vec![(ROOT, 0); count + 1], &mut visit),
@@ -189,7 +190,8 @@ impl Trie {
             HASH => above.hash = id,
             _ => {
                 above.literal_children += 1;
-                let (nodes, seed) = (&self.nodes, self.seed);
+                let nodes = &self.nodes;
+                let seed = self.seed;
                 self.index.insert(id, |id| node_hash(nodes, seed, id));
             }
         }
@@ -205,7 +207,8 @@ impl Trie {
                 PLUS => self.nodes[parent as usize].plus = NONE,
                 HASH => self.nodes[parent as usize].hash = NONE,
                 level => {
-                    let (nodes, seed) = (&self.nodes, self.seed);
+                    let nodes = &self.nodes;
+                    let seed = self.seed;
                     self.index.remove(id, |id| node_hash(nodes, seed, id));
                     self.nodes[parent as usize].literal_children -= 1;
                     self.levels.release(level);

@@ -93,7 +93,8 @@ fn go_auth_pbkdf2(
     salt: &str,
     hash: &str,
 ) -> Result<Vec<ForeignHash>, ForeignHashError> {
-    let (scheme, hash) = (Scheme::Pbkdf2 { digest, iterations: number(iterations)? }, decode(&BASE64, hash)?);
+    let scheme = Scheme::Pbkdf2 { digest, iterations: number(iterations)? };
+    let hash = decode(&BASE64, hash)?;
     let salts = decode(&BASE64, salt).into_iter().chain([salt.as_bytes().to_vec()]);
     salts.map(|salt| ForeignHash::new(scheme, salt, hash.clone())).collect()
 }

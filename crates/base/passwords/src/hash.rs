@@ -136,7 +136,8 @@ impl ForeignHash {
     /// native hash would take an hour.
     #[must_use]
     pub fn from_clear_password(password: &[u8]) -> Self {
-        let (digest, iterations) = (Digest::Sha512, CLEAR_PASSWORD_ITERATIONS);
+        let digest = Digest::Sha512;
+        let iterations = CLEAR_PASSWORD_ITERATIONS;
         let salt = rand::random::<[u8; CLEAR_PASSWORD_SALT_BYTES]>().to_vec();
         let hash = digest.pbkdf2(password, &salt, iterations, digest.output_bytes());
         ForeignHash { scheme: Scheme::Pbkdf2 { digest, iterations }, salt, hash }

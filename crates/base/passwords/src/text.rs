@@ -65,7 +65,8 @@ impl ForeignHash {
     #[must_use]
     pub fn encode(&self) -> String {
         let engine = engine(self.scheme);
-        let (salt, hash) = (engine.encode(&self.salt), engine.encode(&self.hash));
+        let salt = engine.encode(&self.salt);
+        let hash = engine.encode(&self.hash);
         match self.scheme {
             Scheme::Salted { digest, position } => {
                 format!("$salted${}${}${salt}${hash}", digest.name(), position.name())

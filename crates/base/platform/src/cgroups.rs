@@ -29,7 +29,8 @@ pub fn cpu_cores() -> f64 {
 /// Parses a quota and its period into cores. Returns `None` if there is no limit.
 fn parse_quota(text: &str) -> Option<f64> {
     let mut numbers = text.split_whitespace().map(|word| word.parse::<f64>().ok().filter(|number| *number > 0.0));
-    let (quota, period) = (numbers.next()??, numbers.next()??);
+    let quota = numbers.next()??;
+    let period = numbers.next()??;
     Some(quota / period)
 }
 

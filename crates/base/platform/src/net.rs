@@ -26,7 +26,8 @@ pub fn set_tcp_timeout(socket: &impl AsFd, timeout_ms: u32) -> io::Result<()> {
 }
 
 fn set_probe_count(socket: &impl AsFd, timeout_ms: u32) -> io::Result<()> {
-    let (idle, interval) = (sockopt::tcp_keepidle(socket)?, sockopt::tcp_keepintvl(socket)?);
+    let idle = sockopt::tcp_keepidle(socket)?;
+    let interval = sockopt::tcp_keepintvl(socket)?;
     let probes = u128::from(timeout_ms).saturating_sub(idle.as_millis()).div_ceil(interval.as_millis().max(1));
     sockopt::set_tcp_keepcnt(socket, u32::try_from(probes).unwrap_or(PROBES_MAX).clamp(PROBES_MIN, PROBES_MAX))?;
     Ok(())

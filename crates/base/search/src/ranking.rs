@@ -91,7 +91,8 @@ mod tests {
     }
 
     fn all_pages(records: &[Row], descending: bool, limit: u16) -> Vec<Row> {
-        let (mut all, mut after) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut after = None;
         loop {
             let mut ranking = Ranking::new(Window::new(descending, after, limit));
             for step in records.chunks(17) {

@@ -14,7 +14,8 @@ pub trait SearchRow {
 /// Takes the sorted rows of one page and one more, which proves that another page follows. Also returns whether that
 /// row exists. A row that is left out cannot be on the page after a merge either, which only adds rows before it.
 pub(crate) fn take_page<R: SearchRow>(sorted: impl Iterator<Item = (Rank, R)>, limit: u16) -> (Vec<(Rank, R)>, bool) {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     for (rank, row) in sorted {
         let is_full = rows.len() >= usize::from(limit) || bytes >= PAGE_TEXT_BYTES_MAX;
         bytes += row.text_bytes();

@@ -169,7 +169,8 @@ mod tests {
         /// Runs of numbers come and go, so that chunks are halved and emptied.
         #[test]
         fn the_sorted_collection_behaves_like_a_set(runs in prop::collection::vec((any::<bool>(), 0..400_u32, 0..150_u32), 0..20)) {
-            let (mut sorted, mut set) = (SortedList::<u32>::default(), BTreeSet::<u32>::new());
+            let mut sorted = SortedList::<u32>::default();
+            let mut set = BTreeSet::<u32>::new();
             for (comes, first, count) in runs {
                 let found = sorted.search_by(|one: &u32| one.cmp(&first));
                 prop_assert_eq!(found.ok().map(|at| &sorted[at]), set.get(&first));

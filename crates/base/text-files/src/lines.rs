@@ -14,7 +14,8 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
         Ok(None) => Box::new(list),
         Err(error) => return Box::new(std::iter::once(Err(error))),
     };
-    let (mut bytes, mut after_cr) = (io::BufReader::new(list).bytes(), false);
+    let mut bytes = io::BufReader::new(list).bytes();
+    let mut after_cr = false;
     let split = std::iter::from_fn(move || {
         let mut line = Vec::new();
         for byte in bytes.by_ref() {
@@ -35,7 +36,8 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
 fn handle_bom(list: &mut impl BufRead) -> io::Result<Option<String>> {
     // A pipe may return only a few bytes, but the byte-order mark is assumed to arrive in one read.
     let start = list.fill_buf()?;
-    let (is_marked, is_utf16) = (start.starts_with(&UTF8_BOM), UTF16_BOMS.iter().any(|mark| start.starts_with(mark)));
+    let is_marked = start.starts_with(&UTF8_BOM);
+    let is_utf16 = UTF16_BOMS.iter().any(|mark| start.starts_with(mark));
     if is_marked {
         list.consume(UTF8_BOM.len());
     }

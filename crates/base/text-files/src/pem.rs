@@ -74,7 +74,8 @@ impl Pem {
         let text = decode_text(bytes)?;
         let mut blocks = Vec::new();
         // Lines are counted from block to block, because a CA bundle has hundreds of blocks.
-        let (mut rest, mut first_line) = (&*text, 1);
+        let mut rest = &*text;
+        let mut first_line = 1;
         while let Some((before, behind)) = rest.split_once(BEGIN) {
             reject_stray_delimiters(first_line, before)?;
             let line = first_line + before.matches('\n').count();
@@ -85,7 +86,8 @@ impl Pem {
                 return Err(broken);
             }
             blocks.push(Block::parse(label, content, line)?);
-            (rest, first_line) = (behind, line + content.matches('\n').count());
+            rest = behind;
+            first_line = line + content.matches('\n').count();
         }
         reject_stray_delimiters(first_line, rest)?;
         Ok(Pem { blocks })
@@ -219,7 +221,8 @@ mod tests {
 
     #[test]
     fn all_certificates_are_read_however_they_were_concatenated() {
-        let (first, second) = (encode_pem(CERTIFICATE, FIRST), encode_pem(CERTIFICATE, SECOND));
+        let first = encode_pem(CERTIFICATE, FIRST);
+        let second = encode_pem(CERTIFICATE, SECOND);
         let wanted = Ok(vec![FIRST.to_vec(), SECOND.to_vec()]);
         let joined = format!("{}{second}", first.trim_end());
         let indented: String = format!("{first}{second}").lines().map(|line| format!("    {line}\n")).collect();
@@ -239,7 +242,8 @@ mod tests {
 
     #[test]
     fn half_a_block_is_refused_with_its_line() {
-        let (first, second) = (encode_pem(CERTIFICATE, FIRST), encode_pem(CERTIFICATE, SECOND));
+        let first = encode_pem(CERTIFICATE, FIRST);
+        let second = encode_pem(CERTIFICATE, SECOND);
         for (saved, line) in [
             (format!("{first}{}", second.replace("-----END CERTIFICATE-----\n", "")), 4),
             (format!("{}{second}", first.replace("-----END CERTIFICATE-----\n", "")), 1),

@@ -55,7 +55,8 @@ fn unpad_quotes(text: &str, delimiter: u8) -> Cow<'_, str> {
     }
     let ends = [char::from(delimiter), '\n', '\r'];
     let is_padding = |c: char| c.is_whitespace() && !ends.contains(&c);
-    let (mut unpadded, mut rest) = (String::with_capacity(text.len()), text);
+    let mut unpadded = String::with_capacity(text.len());
+    let mut rest = text;
     while !rest.is_empty() {
         if let Some((quoted, after)) = split_quoted(rest.trim_start_matches(is_padding))
             && let after = after.trim_start_matches(is_padding)
@@ -127,7 +128,8 @@ impl<'a> Table<'a> {
     /// Returns the line number and the cells of each row that is not empty. A row has at least as many cells as the
     /// header. The error names the line.
     pub fn rows(&self) -> impl Iterator<Item = Result<(usize, Vec<String>), String>> {
-        let (mut offset, mut line) = (0, self.header_line);
+        let mut offset = 0;
+        let mut line = self.header_line;
         records(&self.body, self.delimiter).skip(1).filter_map(move |record| {
             let record = match record {
                 Ok(record) => record,

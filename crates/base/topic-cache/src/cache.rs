@@ -64,7 +64,9 @@ impl<G: PartialEq, V: Clone> TopicCache<G, V> {
                 entry.topic.clear();
                 entry.topic.reserve_exact(topic.len());
                 entry.topic.push_str(topic);
-                (entry.scope, entry.generation, entry.value) = (scope, generation, value);
+                entry.scope = scope;
+                entry.generation = generation;
+                entry.value = value;
             }
             vacant => *vacant = Some(Box::new(Entry { topic: topic.to_owned(), scope, generation, value })),
         }
@@ -77,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_value_counts_only_for_its_topic_scope_and_generation_even_in_the_same_slot() {
-        let (cache, key) = (TopicCache::empty(), |topic, scope, generation| Key { topic, scope, generation, slot: 0 });
+        let cache = TopicCache::empty();
+        let key = |topic, scope, generation| Key { topic, scope, generation, slot: 0 };
         assert_eq!(cache.get(&key("a", 1, 1)), None);
         cache.insert(key("a", 1, 1), 7);
         assert_eq!(cache.get(&key("a", 1, 1)), Some(7));

@@ -94,7 +94,8 @@ impl From<EncodedSubscription> for Subscription {
     fn from(encoded: EncodedSubscription) -> Self {
         let EncodedSubscription { filter, qos, no_local, retain_as_published, subscription_id } = encoded;
         let (filter, condition) = split_condition(&filter);
-        let (filter, condition) = (filter.to_owned(), condition.map(Arc::from));
+        let filter = filter.to_owned();
+        let condition = condition.map(Arc::from);
         Subscription { filter, qos, no_local, retain_as_published, subscription_id, condition }
     }
 }

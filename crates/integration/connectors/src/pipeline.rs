@@ -43,7 +43,8 @@ impl<'a> Pipeline<'a> {
             ready: BTreeSet::new(),
             failed: HashSet::new(),
         };
-        let (mut last_of_key, mut last_exclusive) = (HashMap::new(), HashMap::new());
+        let mut last_of_key = HashMap::new();
+        let mut last_exclusive = HashMap::new();
         for (index, record) in batch.iter().enumerate() {
             let slots = &mut pipeline.slots;
             if let Some(previous) = last_of_key.insert(&record.key, index) {

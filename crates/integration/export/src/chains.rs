@@ -54,7 +54,8 @@ pub(crate) fn count_copies(exports: &mut Vec<Export>, original: &Record, earlier
     }
     let mark =
         |message: &mut Message| message.properties.user.insert(0, (COPIES_PROPERTY.to_owned(), copies.to_string()));
-    let (mut counted, mut stopped) = (Vec::new(), Withheld::default());
+    let mut counted = Vec::new();
+    let mut stopped = Withheld::default();
     for export in exports.iter_mut().filter(|export| export.spools.iter().any(is_republish)) {
         let spools: Vec<_> = export.spools.extract_if(.., |spool| is_republish(spool)).collect();
         if copies <= COPIES_MAX

@@ -111,7 +111,8 @@ impl<'a> Evaluation<'a> {
 
     /// Returns the records that differ from the message. The id of each depends on its element, so a retry keeps it.
     pub(crate) fn outputs(&self, sinks: &Sinks) -> impl Iterator<Item = (Record, EncodedRecord)> {
-        let (record, payloads) = (self.context.record, self.payloads(sinks));
+        let record = self.context.record;
+        let payloads = self.payloads(sinks);
         let Message { payload, properties, .. } = &*record.message;
         let input = if self.keeps(payload.len().saturating_mul(payloads.len()), sinks) {
             RuleInput::Kept {
@@ -138,7 +139,8 @@ impl<'a> Evaluation<'a> {
             |name| sinks.get::<Arc<str>>(name).is_some_and(|sink| matches!(sink.target, SinkTarget::Postgres(_)));
         if self.rule.sinks.iter().any(is_table) {
             // Other sinks share the record, and their receivers may rely on compact JSON.
-            let (payload, only_numbers) = (&self.context.record.message.payload, !self.rule.sinks.iter().all(is_table));
+            let payload = &self.context.record.message.payload;
+            let only_numbers = !self.rule.sinks.iter().all(is_table);
             if let Some(json) = self.rule.statement.encode_verbatim(output, payload, only_numbers) {
                 return vec![json];
             }

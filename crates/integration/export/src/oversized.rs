@@ -20,7 +20,8 @@ pub(crate) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
         "the rules made {bytes} bytes of records from this message, and the limit is {bytes_max}; \
          select fewer fields and retry the dead letter"
     );
-    let (record, mut withheld) = (encode_undeliverable(original, reason), Withheld::default());
+    let record = encode_undeliverable(original, reason);
+    let mut withheld = Withheld::default();
     let mut by_size: Vec<_> = exports.iter_mut().collect();
     by_size.sort_by_key(|export| export.record.0.len());
     while bytes > bytes_max.saturating_sub(record.0.len())

@@ -34,7 +34,8 @@ fn saved_before(leader: &GroupLeader, name: &str) -> Vec<MqttSourceSettings> {
         let stored = resources.get(&ResourceKey::new(SourceKind::PATH, name));
         (stored.map_or(u64::MAX, |stored| stored.revision), name.to_owned())
     };
-    let (sources, mut earlier) = (leader.node.sources.load(), Vec::new());
+    let sources = leader.node.sources.load();
+    let mut earlier = Vec::new();
     for (other, source) in sources.iter() {
         if let SourceTarget::Mqtt(settings) = &source.target
             && order(other) < order(name)
@@ -56,7 +57,8 @@ fn choose(
     if stored.as_ref().is_some_and(|stored| has_id(settings, &stored.endpoint, &stored.client_id)) {
         return stored;
     }
-    let (endpoint, client_id) = (settings.endpoint(), settings.client_id.clone()?);
+    let endpoint = settings.endpoint();
+    let client_id = settings.client_id.clone()?;
     // Some brokers separate the sessions of their tenants, and an upgrade must not end a session that works.
     let is_taken = saved_before()
         .iter()
@@ -76,7 +78,8 @@ pub(crate) fn effective_settings(
 }
 
 pub(crate) fn source_problem(name: &str, session: &SourceSession) -> Option<String> {
-    let (configured, used) = (&session.client_id, session.substitute_id.as_ref()?);
+    let configured = &session.client_id;
+    let used = session.substitute_id.as_ref()?;
     Some(format!(
         "the source {name} connects as {used}, because another source had the client id {configured} first; \
          set its client_id to {used} to keep that session"
@@ -156,7 +159,8 @@ mod tests {
     fn a_source_keeps_its_session_until_its_own_id_changes() {
         let same = source("mqtt://h", "c", "u");
         let taken = || vec![same.clone()];
-        let (first, second) = (choose("a", &same, None, false, Vec::new), choose("b", &same, None, false, taken));
+        let first = choose("a", &same, None, false, Vec::new);
+        let second = choose("b", &same, None, false, taken);
         assert_eq!(choose("a", &same, first.clone(), false, taken), first);
         assert_eq!(choose("b", &same, second.clone(), false, Vec::new), second);
         let corrected = choose("b", &source("mqtt://h", "c-b", "u"), second, false, taken).unwrap();

@@ -100,9 +100,12 @@ mod tests {
 
     #[test]
     fn only_the_age_of_a_record_without_a_stamp_depends_on_wall_clocks() {
-        let (topic, payload, properties) = ("t".into(), Vec::new(), Default::default());
+        let topic = "t".into();
+        let payload = Vec::new();
+        let properties = Default::default();
         let message = Message { topic, payload, qos: QoS::AtLeastOnce, retain: false, properties }.into();
-        let (id, client_id) = (MessageId::new(500_000, 1, 1), ClientId::new("c").unwrap());
+        let id = MessageId::new(500_000, 1, 1);
+        let client_id = ClientId::new("c").unwrap();
         let mut record = encode_record(&Record { id, client_id, username: "".into(), address: "".into(), message });
         let at = |unix_ms| RecordAges { cluster: ClusterTime(9_000), unix_ms, monotonic: Instant::now() };
         assert_eq!(at(620_000).age_ms(&record), Some(120_000));

@@ -12,7 +12,8 @@ pub(crate) async fn run(leader: &GroupLeader) {
     loop {
         let (last_ms, was_recording) =
             leader.inspect(|spools| (spools.coverage().heartbeat_ms, spools.coverage().is_recording));
-        let (at_ms, is_recording) = (wall_clock().unix_ms(), records_connections(leader));
+        let at_ms = wall_clock().unix_ms();
+        let is_recording = records_connections(leader);
         let is_due =
             is_recording != was_recording || (is_recording && at_ms.abs_diff(last_ms) >= HEARTBEAT_INTERVAL_MS);
         // Without a quorum of the cluster group no node keeps its lease, so that is an outage too.

@@ -67,7 +67,8 @@ impl SinkWatch {
 
     async fn update(&mut self, node: &Integration, name: &str, sink: &CompiledSink) {
         let exporter = &node.broker.exporter;
-        let (progress, limit) = (exporter.progress(name), exporter.spool_limit(name, sink));
+        let progress = exporter.progress(name);
+        let limit = exporter.spool_limit(name, sink);
         let wanted = [
             self.observe(progress, limit, Instant::now()).then_some(Sampled::Pending),
             (progress.dead_bytes > limit / PRESSURE_DIVISOR).then_some(Sampled::DeadLetters),
@@ -110,7 +111,8 @@ impl GroupKeys {
         sink: &CompiledSink,
     ) -> bool {
         let Ok(spools) = GroupSpools::of(node, group).await else { return false };
-        let (main, retries) = (SpoolId::Sink(name.into()), SpoolId::Retries(name.into()));
+        let main = SpoolId::Sink(name.into());
+        let retries = SpoolId::Retries(name.into());
         // A failing key that no other key has passed is still at the head of the main spool.
         let (id, bytes_max) = match sampled {
             Sampled::Pending if spools.get(&retries).pending_records() == 0 => (main.clone(), 0),
@@ -133,7 +135,8 @@ impl GroupKeys {
         if self.origin != origin {
             self.keys.clear();
         }
-        (self.origin, self.tail) = (origin, read.offsets.end);
+        self.origin = origin;
+        self.tail = read.offsets.end;
         let free = GROUP_KEYS_MAX - self.keys.len();
         let records = records.into_iter().filter_map(|stored| match sampled {
             Sampled::Pending => decode_record(&id.original_record(stored)),
@@ -157,7 +160,8 @@ mod tests {
 
     /// Each sample is the second, the failing bytes and the delivered records.
     fn observe<const N: usize>(samples: [(u64, u64, u64); N]) -> [bool; N] {
-        let (mut watch, start) = (SinkWatch::default(), Instant::now());
+        let mut watch = SinkWatch::default();
+        let start = Instant::now();
         samples.map(|(second, failing_bytes, delivered)| {
             watch.observe(
                 SinkProgress { failing_bytes, delivered, dead_bytes: 0 },

@@ -49,7 +49,8 @@ struct FeedExport {
 
 impl FeedExport {
     async fn follow(mut self) -> Option<Infallible> {
-        let (node, mut resync_at) = (self.leader.node.clone(), Instant::now());
+        let node = self.leader.node.clone();
+        let mut resync_at = Instant::now();
         loop {
             if self.stored.is_none() || self.commit_at.is_some_and(|due| due <= Instant::now()) {
                 self.commit(Vec::new(), Vec::new()).await?;
@@ -79,7 +80,8 @@ impl FeedExport {
         let through = Some(self.cursor);
         let change = SpoolChange::Feed { partition: self.partition, after: self.stored, through, exports };
         self.leader.try_change(change.with_resyncs(updates)).await?.then_some(())?;
-        (self.stored, self.commit_at) = (through, None);
+        self.stored = through;
+        self.commit_at = None;
         Some(())
     }
 
@@ -93,7 +95,8 @@ impl FeedExport {
     }
 
     async fn export_gap(&mut self, to: FeedPosition) -> Option<()> {
-        let (node, partition) = (&self.leader.node, self.partition);
+        let node = &self.leader.node;
+        let partition = self.partition;
         tracing::warn!(%partition, "wills and events expired before the rules and the history received them");
         coverage::report_missed_events(&self.leader).await?;
         let has_sinks = !node.sinks.load().is_empty();
@@ -110,7 +113,9 @@ impl FeedExport {
 
     /// Exports as many of the entries as fit into one proposal.
     async fn export_entries(&mut self, read: &FeedRead) -> Option<()> {
-        let (mut exports, mut pinned, mut bytes) = (Vec::new(), PinnedEvents::default(), 0);
+        let mut exports = Vec::new();
+        let mut pinned = PinnedEvents::default();
+        let mut bytes = 0;
         let mut dropped: BTreeMap<SpoolId, Vec<ClientId>> = BTreeMap::new();
         let rules_before = StatusRules::of(&self.leader.node);
         self.cursor = read.last.max(self.cursor);
@@ -181,7 +186,8 @@ mod tests {
 
     #[test]
     fn a_gap_starts_a_scan_of_its_partition_for_each_status_sink() {
-        let (partition, sinks) = (PartitionId(3), ["a", "b"].map(Arc::<str>::from));
+        let partition = PartitionId(3);
+        let sinks = ["a", "b"].map(Arc::<str>::from);
         let updates = resyncs_after_gap(partition, BTreeSet::from(sinks.clone()));
         assert_eq!(updates, sinks.map(|sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll }));
     }

@@ -104,7 +104,8 @@ impl Findings {
         }
         loop {
             for finding in Finding::ALL {
-                let (spool, (health, dropped)) = (finding.spool(sink), self.take(finding, Instant::now()));
+                let spool = finding.spool(sink);
+                let (health, dropped) = self.take(finding, Instant::now());
                 if dropped > 0 || health != leader.spool(&spool).health {
                     // A repeated proposal could count the rows twice.
                     leader.try_change(SpoolChange::Report { spool, health, published: 0, dropped }).await;
@@ -124,7 +125,8 @@ mod tests {
         let findings = Findings::default();
         findings.note(Finding::Repaired, 2, "first".to_owned());
         findings.note(Finding::Repaired, 3, "last".to_owned());
-        let (now, last) = (Instant::now(), Health::Failing("last".to_owned()));
+        let now = Instant::now();
+        let last = Health::Failing("last".to_owned());
         let taken = [now, now, now + QUIET_PERIOD].map(|at| findings.take(Finding::Repaired, at));
         assert_eq!(taken, [(last.clone(), 5), (last, 0), (Health::default(), 0)]);
         assert_eq!(findings.take(Finding::Discarded, now), (Health::default(), 0));

@@ -141,7 +141,8 @@ pub(crate) async fn run(leader: GroupLeader) {
     let own_feeds =
         || (0..partitions).map(PartitionId).filter(|partition| InboxGroup::for_partition(*partition) == leader.group);
     let mut sinks = Tasks::new(|sink: &Arc<CompiledSink>| sink.enabled && sink.is_republish());
-    let (mut sources, mut feeds) = (Tasks::new(|_| false), Tasks::new(|_| false));
+    let mut sources = Tasks::new(|_| false);
+    let mut feeds = Tasks::new(|_| false);
     let reconcile = async {
         loop {
             let desired = BTreeMap::clone(&node.sinks.load());

@@ -42,8 +42,10 @@ impl Retention {
 
 /// Returns true if more records may have expired.
 async fn remove_expired(leader: &GroupLeader, id: SpoolId, age_ms_max: u64) -> bool {
-    let (spool, ages) = (leader.spool(&id), Clock::of(&leader.node.replication).ages());
-    let (mut to, mut reads) = (spool.head, 0);
+    let spool = leader.spool(&id);
+    let ages = Clock::of(&leader.node.replication).ages();
+    let mut to = spool.head;
+    let mut reads = 0;
     while to != spool.tail && reads < READS_MAX {
         // The first record alone usually shows that nothing has expired.
         let bytes_max = if reads == 0 { 0 } else { READ_BYTES };

@@ -92,7 +92,8 @@ pub(crate) async fn report(leader: &GroupLeader) {
     let mut gauges = Gauges { group, reported: BTreeSet::new() };
     let mut oldest_at: BTreeMap<SpoolId, Instant> = BTreeMap::new();
     loop {
-        let (spools, mut values) = (leader.inspect(|spools| spools.all().clone()), BTreeMap::new());
+        let spools = leader.inspect(|spools| spools.all().clone());
+        let mut values = BTreeMap::new();
         oldest_at.retain(|id, _| spools.contains_key(id));
         for (id, spool) in &spools {
             let is_failing = u64::from(matches!(spool.health, Health::Failing(_)));

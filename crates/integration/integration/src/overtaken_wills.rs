@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn only_a_later_message_of_the_same_client_and_topic_overtakes_a_will() {
-        let (mut times, at) = (PublishTimes::default(), |unix_ms| MessageId::new(unix_ms, 0, 0));
+        let mut times = PublishTimes::default();
+        let at = |unix_ms| MessageId::new(unix_ms, 0, 0);
         times.record(("car", "state"), at(20));
         let wills = [("car", "state", 10), ("car", "state", 30), ("bus", "state", 10), ("car", "other", 10)];
         let overtaken = wills.map(|(client, topic, unix_ms)| times.has_overtaken((client, topic), at(unix_ms)));

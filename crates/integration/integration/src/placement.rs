@@ -55,7 +55,9 @@ pub(crate) fn is_stored(leader: &GroupLeader, name: &str, sink: &CompiledSink) -
 
 /// Keeps the placement of these settings stored until the future is dropped.
 pub(crate) async fn keep_stored(leader: &GroupLeader, name: &Arc<str>, sink: &Arc<CompiledSink>) {
-    let (node, group, pinned) = (&leader.node, leader.group, pinned_group(&leader.node, name, sink));
+    let node = &leader.node;
+    let group = leader.group;
+    let pinned = pinned_group(&leader.node, name, sink);
     loop {
         if !is_stored(leader, name, sink) {
             if leader.inspect(|spools| spools.placement(name).is_some()) {

@@ -139,8 +139,11 @@ fn prepare(one: &SinkRecord, limits: &SourceLimits) -> Result<Record, RecordOutc
 impl RepublishSink {
     /// Admits the next records of the batch, at least one and at most a window.
     async fn admit(&mut self, publisher: &Republisher, progress: &mut Progress<'_>) -> Vec<(usize, AdmittedMessage)> {
-        let (node, batch, started) = (&self.leader.node, progress.batch, Instant::now());
-        let (mut admitted, mut spool_bytes) = (Vec::new(), 0);
+        let node = &self.leader.node;
+        let batch = progress.batch;
+        let started = Instant::now();
+        let mut admitted = Vec::new();
+        let mut spool_bytes = 0;
         for (position, one) in batch.iter().enumerate().skip(progress.outcome.records.len()) {
             progress.outcome.records.push(RecordOutcome::Unsettled);
             if progress.follows_failure(position) {
@@ -215,7 +218,9 @@ async fn dispatch(
             (dispatched, routed) => dispatches.push(async move { (position, routed, dispatched.outcome().await) }),
         }
     }
-    let (mut commits, mut groups, mut in_flight) = (Vec::with_capacity(dispatches.len()), BTreeSet::new(), Vec::new());
+    let mut commits = Vec::with_capacity(dispatches.len());
+    let mut groups = BTreeSet::new();
+    let mut in_flight = Vec::new();
     for (position, routed, outcome) in join_all(dispatches).await {
         if !is_accepted(&outcome) {
             progress.settle(position, outcome);
@@ -250,10 +255,9 @@ impl Sink for RepublishSink {
             return BatchOutcome::failed(ConnectorError::new(CLUSTER_UNAVAILABLE));
         };
         self.attempts.record_batch(batch.iter().map(|one| one.record.message.qos));
-        let (started, mut progress) = (
-            Instant::now(),
-            Progress { batch, outcome: BatchOutcome::default(), failed: HashMap::new(), congested: HashMap::new() },
-        );
+        let started = Instant::now();
+        let mut progress =
+            Progress { batch, outcome: BatchOutcome::default(), failed: HashMap::new(), congested: HashMap::new() };
         while progress.outcome.error.is_none() {
             let remaining = progress.remaining();
             if remaining.is_empty() {

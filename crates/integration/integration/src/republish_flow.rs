@@ -61,7 +61,8 @@ impl SinkFlow {
 
     fn select_waiting(&mut self, next: &[&Message], congested: &[CongestedTopic]) -> Vec<(usize, ClientId)> {
         if self.min_shares_since.elapsed() >= MIN_SHARE_PERIOD {
-            (self.min_shares, self.min_shares_since) = (HashMap::new(), Instant::now());
+            self.min_shares = HashMap::new();
+            self.min_shares_since = Instant::now();
         }
         let mut by_topic: HashMap<_, _> = congested.iter().map(|one| (&one.topic, one)).collect();
         let mut waiting = Vec::new();
@@ -91,13 +92,15 @@ mod tests {
     }
 
     fn message(topic: &str) -> Message {
-        let (qos, properties) = (QoS::AtLeastOnce, MessageProperties::default());
+        let qos = QoS::AtLeastOnce;
+        let properties = MessageProperties::default();
         Message { topic: topic.to_owned(), payload: Vec::new(), qos, retain: false, properties }
     }
 
     /// Returns the waiting indexes and the number of queries. A topic that is a number is congested with that pressure.
     async fn open(flow: &mut SinkFlow, topics: &[&str]) -> (Vec<usize>, usize) {
-        let (messages, queries) = (Vec::from_iter(topics.iter().copied().map(message)), Cell::new(0));
+        let messages = Vec::from_iter(topics.iter().copied().map(message));
+        let queries = Cell::new(0);
         let congested = |topic: String| {
             Some(CongestedTopic { pressure: topic.parse().ok()?, client_id: ClientId::new(&topic).ok()?, topic })
         };
@@ -111,7 +114,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_response_does_not_end_a_congestion() {
-        let (mut flow, queries) = (flow(), Cell::new(0));
+        let mut flow = flow();
+        let queries = Cell::new(0);
         open(&mut flow, &["900"]).await;
         let find = |_| std::future::ready((Vec::new(), queries.replace(queries.get() + 1) > 0));
         assert!(flow.open(&[&message("900")], find).await.is_empty());

@@ -54,10 +54,12 @@ mod tests {
     use rollcall_types::{ClientId, MessageId, MessageProperties, QoS};
 
     fn record(topic: &str, payload: &str) -> Record {
-        let (topic, properties) = (topic.to_owned(), MessageProperties::default());
+        let topic = topic.to_owned();
+        let properties = MessageProperties::default();
         let message =
             Arc::new(Message { topic, payload: payload.into(), qos: QoS::ExactlyOnce, retain: true, properties });
-        let (id, client_id) = (MessageId::new(1, 2, 3), ClientId::new("car").unwrap());
+        let id = MessageId::new(1, 2, 3);
+        let client_id = ClientId::new("car").unwrap();
         Record { id, client_id, username: "".into(), address: "".into(), message }
     }
 

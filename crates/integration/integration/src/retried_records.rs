@@ -138,7 +138,8 @@ async fn clear_outdated_retain(
     };
     let page = node.replication.retained().matching(&record.message.topic, RetainedPosition::default()).await;
     let retained = page.map_err(|_| IntegrationError::Unavailable)?.messages.pop();
-    let (sinks, rules) = (node.sinks.load(), node.rules.load());
+    let sinks = node.sinks.load();
+    let rules = node.rules.load();
     let own = rules.iter().filter(|rule| rule.sinks.iter().any(|name| &**name == sink));
     let statements: Vec<_> = own.map(|rule| &rule.statement).collect();
     if sinks.get(sink).is_some_and(|settings| is_current(&record, retained, settings, &statements)) {

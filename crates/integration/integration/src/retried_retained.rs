@@ -51,7 +51,8 @@ fn shares_remote_topic(topic: &str, sink: &CompiledSink, rules: &[&RuleStatement
 
 /// Compares the properties that neither a rule nor time changes.
 fn has_same_properties(one: &Message, other: &Message) -> bool {
-    let (one, other) = (&one.properties, &other.properties);
+    let one = &one.properties;
+    let other = &other.properties;
     one.published_user().iter().filter(|(name, _)| name != BridgedPayload::PROPERTY).eq(other.published_user())
         && one.response_topic == other.response_topic
         && one.correlation_data == other.correlation_data

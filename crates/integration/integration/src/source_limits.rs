@@ -62,7 +62,8 @@ impl FetchSize {
         if after >= SLOW_FAILURE {
             self.bytes = (self.bytes / FETCH_FACTOR).max(FETCH_BYTES_MIN);
         }
-        (self.received, self.since) = (0, Instant::now());
+        self.received = 0;
+        self.since = Instant::now();
     }
 
     /// Returns true if the size has grown. It grows only in large steps, because each needs a new connection.
@@ -73,7 +74,8 @@ impl FetchSize {
             return false;
         }
         let possible = self.received / elapsed.as_secs() as usize * FETCH_SECONDS;
-        (self.received, self.since) = (0, Instant::now());
+        self.received = 0;
+        self.since = Instant::now();
         let before = self.bytes;
         if possible >= FETCH_FACTOR * before {
             self.bytes = possible.min(SourceOptions::default().fetch_bytes_max);

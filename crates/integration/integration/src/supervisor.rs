@@ -59,7 +59,10 @@ impl Integration {
         catch_up: Arc<dyn CatchUp>,
     ) -> Self {
         crate::metrics::describe();
-        let (sinks, sources, history, rules) = (catalog.watch(), catalog.watch(), catalog.watch(), catalog.watch());
+        let sinks = catalog.watch();
+        let sources = catalog.watch();
+        let history = catalog.watch();
+        let rules = catalog.watch();
         Integration {
             config,
             replication,
@@ -149,8 +152,8 @@ impl Integration {
 
     /// Keeps positions from the last two checks without a rule, so that the first rule misses no event that follows it.
     fn sample_feeds(&self, sampled: &mut BTreeMap<PartitionId, FeedPosition>) {
-        let (mut starts, is_exporting) =
-            (self.feed_starts.lock().unwrap_or_else(PoisonError::into_inner), self.exports_feeds());
+        let mut starts = self.feed_starts.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_exporting = self.exports_feeds();
         for partition in (0..self.replication.groups().topology().partitions).map(PartitionId) {
             let Some(end) = self.replication.feeds().cached_end(partition) else { continue };
             let previous = sampled.insert(partition, end);

@@ -87,11 +87,15 @@ impl Connection {
             Purpose::Use => (history.primary.lock().clone(), STANDBY_RETRY_DELAY),
             Purpose::Compare => (None, COMPARISON_RETRY_DELAY),
         };
-        let (mut newest, mut is_full) = (None::<Primary>, false);
-        let (started, servers, mut problems) = (Instant::now(), &config.url.servers, Vec::new());
+        let mut newest = None::<Primary>;
+        let mut is_full = false;
+        let started = Instant::now();
+        let servers = &config.url.servers;
+        let mut problems = Vec::new();
         let mut order: Vec<_> = servers.iter().enumerate().collect();
         order.sort_by_cached_key(|(index, _)| silent.lock().get(index).copied());
-        let (target, mut fallback) = (config.url.target_session, None);
+        let target = config.url.target_session;
+        let mut fallback = None;
         for (tried, (index, server)) in order.into_iter().enumerate() {
             if fallback.is_some() && silent.lock().get(&index).is_some_and(|at| at.elapsed() < retry_delay) {
                 break;
@@ -114,7 +118,8 @@ impl Connection {
                             let is_newer =
                                 found.as_ref().zip(newest.as_ref()).is_some_and(|(new, old)| new.has_replaced(old));
                             if fallback.is_none() || is_newer {
-                                (fallback, newest) = (Some(connection), found);
+                                fallback = Some(connection);
+                                newest = found;
                             }
                             continue;
                         }
@@ -213,7 +218,9 @@ impl Connection {
         statements: usize,
         timeout: Duration,
     ) -> Result<(Result<Vec<Rows>, ServerError>, State), Error> {
-        let (mut complete, mut current, mut failure) = (Vec::new(), Rows::default(), None);
+        let mut complete = Vec::new();
+        let mut current = Rows::default();
+        let mut failure = None;
         let mut bound = 0;
         loop {
             match self.wire.receive(timeout).await? {

@@ -60,7 +60,8 @@ impl ServerError {
 
     /// `is_binding` is true if the statement has not started to run.
     pub(crate) fn parse(body: &ErrorResponseBody, is_binding: bool) -> io::Result<Self> {
-        let (mut error, mut fields) = (ServerError::default(), body.fields());
+        let mut error = ServerError::default();
+        let mut fields = body.fields();
         while let Some(field) = fields.next()? {
             let bytes = field.value_bytes();
             let text = String::from_utf8_lossy(bytes.get(..FIELD_BYTES_MAX).unwrap_or(bytes));

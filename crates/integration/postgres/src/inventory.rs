@@ -105,7 +105,8 @@ impl Inventory {
     pub(crate) fn note_refusal(&self) {
         self.update(|counts| {
             let kept = (counts.open() * 3 / 4).max(1).min(counts.capacity.connections);
-            (counts.capacity, counts.refused_at) = (Capacity::cautious(kept), Some(Instant::now()));
+            counts.capacity = Capacity::cautious(kept);
+            counts.refused_at = Some(Instant::now());
         });
     }
 

@@ -77,7 +77,8 @@ impl Pool {
     pub async fn query(&self, statements: &[Statement], timeout: Duration) -> Result<Vec<Rows>, Error> {
         let run = async {
             let mut pooled = self.acquire(timeout / 2).await?;
-            let (is_reused, began) = (pooled.is_reused, Instant::now());
+            let is_reused = pooled.is_reused;
+            let began = Instant::now();
             let result = tokio::select! {
                 biased;
                 result = pooled.query(statements, timeout) => result,
@@ -144,7 +145,8 @@ impl Pool {
     /// Takes a permit of this pool, and returns an idle connection or a new one.
     pub async fn connection<'a>(&self, permit: Permit<'a>) -> Result<PooledConnection<'a>, Error> {
         self.maintenance.get_or_init(|| {
-            let (inventory, endpoint) = (self.inventory.clone(), self.endpoint.clone());
+            let inventory = self.inventory.clone();
+            let endpoint = self.endpoint.clone();
             JoinSet::from_iter([async move {
                 tokio::join!(inventory.maintain(), endpoint.watch_primary(&inventory));
             }])

@@ -72,8 +72,10 @@ pub(crate) fn explain(error: Error, server: &Server, limit: Duration) -> String 
 
 /// Starts the next attempt when one fails or is slow, so that a silent address does not delay the others.
 async fn connect_any(addresses: &[SocketAddr], limit: Duration) -> io::Result<TcpStream> {
-    let (mut attempts, mut error) = (JoinSet::new(), io::Error::other("the host has no address"));
-    let (mut untried, delay) = (addresses.iter(), NEXT_ADDRESS_DELAY.min(limit / addresses.len().max(1) as u32));
+    let mut attempts = JoinSet::new();
+    let mut error = io::Error::other("the host has no address");
+    let mut untried = addresses.iter();
+    let delay = NEXT_ADDRESS_DELAY.min(limit / addresses.len().max(1) as u32);
     loop {
         if let Some(address) = untried.next() {
             attempts.spawn(TcpStream::connect(*address));
@@ -138,7 +140,8 @@ async fn dial(config: &Config, server: &Server, limit: Duration) -> Result<(Box<
 }
 
 async fn log_in(wire: &mut Wire, config: &Config, end_point: &[u8]) -> Result<i32, Error> {
-    let (user, database) = (config.user.as_str(), config.url.database.as_deref().unwrap_or(&config.user));
+    let user = config.user.as_str();
+    let database = config.url.database.as_deref().unwrap_or(&config.user);
     let name = config.url.application_name.as_deref().unwrap_or("rollcall");
     let parameters = [("user", user), ("database", database), ("client_encoding", "UTF8"), ("application_name", name)];
     let options = config.url.options.as_deref().map(|options| ("options", options));
@@ -146,7 +149,8 @@ async fn log_in(wire: &mut Wire, config: &Config, end_point: &[u8]) -> Result<i3
     let password = config.password.as_deref().map(str::as_bytes);
     let password = || password.ok_or_else(|| failure("the server requires a password, and none is set"));
     let mut scram: Option<ScramSha256> = None;
-    let (mut needs_binding, mut process_id) = (config.url.requires_channel_binding, 0);
+    let mut needs_binding = config.url.requires_channel_binding;
+    let mut process_id = 0;
     loop {
         match (wire.receive(config.connect_timeout).await?, &mut scram) {
             (Message::ErrorResponse(body), _) => return Err(Error::Server(ServerError::parse(&body, false)?)),
@@ -176,7 +180,8 @@ async fn log_in(wire: &mut Wire, config: &Config, end_point: &[u8]) -> Result<i3
             }
             (Message::AuthenticationSaslFinal(body), Some(exchange)) => {
                 exchange.finish(body.data())?;
-                (scram, needs_binding) = (None, false);
+                scram = None;
+                needs_binding = false;
             }
             (Message::BackendKeyData(body), None) => process_id = body.process_id(),
             (Message::ReadyForQuery(_), None) => return Ok(process_id),
@@ -195,7 +200,8 @@ mod tests {
     fn a_rejected_client_certificate_is_explained() {
         use tokio_rustls::rustls::{AlertDescription, Error::AlertReceived};
         for alert in [AlertDescription::CertificateRequired, AlertDescription::UnknownCA] {
-            let (error, server) = (io::Error::other(AlertReceived(alert)), Server { host: "db".into(), port: 1 });
+            let error = io::Error::other(AlertReceived(alert));
+            let server = Server { host: "db".into(), port: 1 };
             assert!(explain(error.into(), &server, Duration::ZERO).contains("client certificate"));
         }
     }

@@ -73,7 +73,8 @@ impl Wire {
 
     /// Frees the memory of a large request or response.
     pub(crate) fn shrink(&mut self) {
-        (self.input, self.output) = (BytesMut::from(&self.input[..]), BytesMut::from(&self.output[..]));
+        self.input = BytesMut::from(&self.input[..]);
+        self.output = BytesMut::from(&self.output[..]);
     }
 }
 

@@ -48,7 +48,8 @@ pub(crate) fn excludes(names: &ResolvedNames, condition: &Node, field: &str, tex
 
 /// Returns the name that a node tests, and the positions of the children that it is compared with.
 fn tested_name(node: &Node) -> Option<(&[Segment], Range<usize>)> {
-    let (first, count) = (node.children.first()?.as_path(), node.children.len());
+    let first = node.children.first()?.as_path();
+    let count = node.children.len();
     match node.kind {
         Kind::Compare(Comparison::Equal | Comparison::NotEqual) => {
             first.map(|path| (path, 1..2)).or_else(|| Some((node.children.last()?.as_path()?, 0..1)))

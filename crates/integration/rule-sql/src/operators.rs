@@ -57,7 +57,8 @@ impl Operator {
                 return Value::float(exact);
             }
         }
-        let (a, b) = (to_float(a), to_float(b));
+        let a = to_float(a);
+        let b = to_float(b);
         Value::float(match self {
             Operator::Add => a + b,
             Operator::Subtract => a - b,
@@ -80,7 +81,8 @@ impl Operator {
 
     /// Calculates in base 10, so that 0.1 + 0.2 is 0.3. Returns `None` if the digits do not fit.
     fn on_decimals(self, a: Number, b: Number) -> Option<f64> {
-        let ((a, a_exponent), (b, b_exponent)) = (decimal(a)?, decimal(b)?);
+        let (a, a_exponent) = decimal(a)?;
+        let (b, b_exponent) = decimal(b)?;
         let shift = |digits: i128, by: i32| digits.checked_mul(10_i128.checked_pow(by.unsigned_abs())?);
         let (digits, exponent) = match self {
             Operator::IntegerDivide => return None,

@@ -50,7 +50,8 @@ impl Statement {
     }
 
     fn compile(text: &str, Options { dialect, rule, events }: Options<'_>) -> Result<Self, SyntaxError> {
-        let (mut tree, mut filters) = (parse(text, dialect)?, Vec::new());
+        let mut tree = parse(text, dialect)?;
+        let mut filters = Vec::new();
         for (index, source) in tree.from.iter().enumerate() {
             let error = |problem| SyntaxError::at(text, source.at, problem);
             if index == FILTERS_MAX {

@@ -107,10 +107,12 @@ impl Broker {
             memory,
         } = extensions;
         let losses = inbox_log.as_ref().map_or_else(Arc::default, |log| log.losses());
-        let (config, metrics) = (Arc::new(config), Arc::new(Metrics::new(losses.clone())));
+        let config = Arc::new(config);
+        let metrics = Arc::new(Metrics::new(losses.clone()));
         let counted = Arc::clone(&metrics);
         catalog.listen::<TopicMetricKind>(move |filters| counted.topics.set_filters(filters));
-        let (node_name, cluster_id) = (config.node_name.clone(), config.cluster_id.clone());
+        let node_name = config.node_name.clone();
+        let cluster_id = config.cluster_id.clone();
         let export_config = ExportConfig { node_name, cluster_id, spool_bytes: config.spool_bytes };
         let accounting = Box::new(ExportAccounting(admission.clone(), metrics.clone()));
         let exporter = Exporter::new(export_config, accounting, inbox_log.clone(), &catalog);

@@ -37,7 +37,9 @@ impl ConditionEvaluator {
         publisher: Option<&ClientId>,
         mut attempt: impl FnMut(&MessageFields<'_>) -> Option<T>,
     ) -> T {
-        let (mut known, mut exceeds_limits, mut round) = (ConditionResults::new(), false, 0);
+        let mut known = ConditionResults::new();
+        let mut exceeds_limits = false;
+        let mut round = 0;
         loop {
             let mut postponed = {
                 let fields = MessageFields::with_results(message, publisher, &known, round < ROUNDS_MAX)
@@ -69,10 +71,12 @@ impl ConditionEvaluator {
         known: &mut ConditionResults,
         exceeds_limits: &mut bool,
     ) -> Vec<Arc<SubscriptionCondition>> {
-        let (message, publisher) = (message.clone(), publisher.cloned());
+        let message = message.clone();
+        let publisher = publisher.cloned();
         let turn = self.offload(move || {
             let mut began: Option<Instant> = None;
-            let (fields, mut results) = (MessageFields::new(&message, publisher.as_ref()), Vec::new());
+            let fields = MessageFields::new(&message, publisher.as_ref());
+            let mut results = Vec::new();
             while began.is_none_or(|began| began.elapsed() < TURN_DURATION)
                 && let Some(condition) = conditions.pop()
             {

@@ -95,7 +95,9 @@ impl Reconciler {
         self.events.notify_missed();
         let now = self.lease.now();
         let claims = BTreeSet::from_iter(claims);
-        let (mut lone_claims, mut lone_sockets, mut connecting) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut lone_claims = Vec::new();
+        let mut lone_sockets = Vec::new();
+        let mut connecting = BTreeSet::new();
         for (client_id, epoch) in &claims {
             let (present, is_connecting) = self.registry.slot_status(client_id);
             if is_connecting {
@@ -117,7 +119,8 @@ impl Reconciler {
         #[allow(clippy::cast_precision_loss)] // far below 2^52
         self.metrics.mismatch.set(mismatched as f64);
         let (overdue_claims, overdue_sockets) = self.overdue_mismatches(&lone_claims, &lone_sockets, now);
-        let (released, closed) = (overdue_claims.len(), overdue_sockets.len());
+        let released = overdue_claims.len();
+        let closed = overdue_sockets.len();
         if released + closed > 0 {
             tracing::warn!(
                 released,

@@ -102,7 +102,8 @@ impl SessionEvents {
 
     /// Queues a session-ended event if the session had subscriptions. Never blocks.
     pub(crate) fn report_session_end(&self, session: &ClientSession, subscriptions: usize) {
-        let (client_id, username) = (&session.client_id, &session.username);
+        let client_id = &session.client_id;
+        let username = &session.username;
         if subscriptions > 0 {
             self.queue_session_ended(client_id, username, session.epoch(), subscriptions);
         }
@@ -144,9 +145,11 @@ impl SessionEvents {
             return;
         }
         let id = self.enricher.next_id();
-        let (client_id, message) = (about.clone(), Arc::new(event_message(topic, json(id.time().unix_ms()))));
+        let client_id = about.clone();
+        let message = Arc::new(event_message(topic, json(id.time().unix_ms())));
         if let Some(incarnation) = exporting_in {
-            let (client_id, message) = (client_id.clone(), message.clone());
+            let client_id = client_id.clone();
+            let message = message.clone();
             let record = Record { id, client_id, username: username.into(), address: "".into(), message };
             self.exporter.export_event(&record, incarnation);
         }
@@ -199,7 +202,8 @@ impl OverflowWarningLimiter {
     fn should_warn(&self, now: BootTime) -> bool {
         let (since, count) = &mut *self.0.lock();
         if now.since(*since) >= WARNING_WINDOW_MS {
-            (*since, *count) = (now, 0);
+            *since = now;
+            *count = 0;
         }
         *count = count.saturating_add(1);
         *count <= WARNINGS_PER_WINDOW_MAX

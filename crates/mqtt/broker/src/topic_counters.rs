@@ -154,7 +154,8 @@ mod tests {
         let received = || counters.counts().iter().map(|one| (one.received, one.received_bytes)).collect::<Vec<_>>();
         set(&[("all", "#"), ("level", "a/+"), ("tree", "a/#")]);
         for topic in ["a", "a/b", "ab", "$SYS/a"] {
-            let (topic, properties) = (topic.to_owned(), MessageProperties::default());
+            let topic = topic.to_owned();
+            let properties = MessageProperties::default();
             counters.record_received(&Message {
                 topic,
                 payload: vec![0; 10],

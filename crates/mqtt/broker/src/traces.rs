@@ -72,8 +72,8 @@ impl TraceLog {
         };
         let is_wanted =
             |(of, step): &&(MessageId, TraceStep)| *of == id && client_id.is_none_or(|one| *one == step.client_id);
-        let (mut trace, mut bytes) =
-            (NodeTrace { steps: Vec::new(), is_complete: complete_since_ms <= id.time().unix_ms() }, 0);
+        let mut trace = NodeTrace { steps: Vec::new(), is_complete: complete_since_ms <= id.time().unix_ms() };
+        let mut bytes = 0;
         for (_, step) in blocks.iter().flat_map(|block| block.iter()).filter(is_wanted) {
             bytes += step.client_id.as_str().len();
             if trace.steps.len() == RESPONSE_STEPS_MAX || bytes > RESPONSE_BYTES_MAX {
@@ -105,7 +105,8 @@ mod tests {
     #[test]
     fn a_trace_is_incomplete_once_later_steps_have_displaced_some() {
         let log = TraceLog::new(PeerClient { links: None }, BLOCK_STEPS);
-        let (id, client_id) = (MessageId::new(wall_clock().unix_ms(), 0, 1), ClientId::new("a").unwrap());
+        let id = MessageId::new(wall_clock().unix_ms(), 0, 1);
+        let client_id = ClientId::new("a").unwrap();
         log.record(Some(id), &client_id, TraceEvent::Sent);
         log.record(None, &client_id, TraceEvent::Sent);
         let trace = log.find_local(id, None);

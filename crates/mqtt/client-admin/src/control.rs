@@ -196,7 +196,8 @@ impl ClientControl for ClientAdmin {
                 }
                 Location::Inbox(_) => self.inboxes.revoke_subscription(client_id, found.epoch, filter).await,
                 Location::Node(node) => {
-                    let (client_id, filter) = (client_id.as_str().to_owned(), filter.to_owned());
+                    let client_id = client_id.as_str().to_owned();
+                    let filter = filter.to_owned();
                     self.request_change(node, &PeerRequest::Unsubscribe { client_id, epoch: found.epoch, filter }).await
                 }
             };

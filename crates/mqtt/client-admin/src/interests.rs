@@ -36,7 +36,8 @@ struct Subscribers {
 #[async_trait]
 impl Interests for ClientAdmin {
     async fn routing(&self) -> RoutingReport {
-        let (mut counts, mut unresponsive_nodes) = (RoutingCounts::default(), Vec::new());
+        let mut counts = RoutingCounts::default();
+        let mut unresponsive_nodes = Vec::new();
         for (node, reply) in self.request_all(&PeerRequest::CountRouting).await {
             match reply {
                 Some(PeerReply::Routing(theirs)) => counts.merge(theirs),
@@ -50,7 +51,8 @@ impl Interests for ClientAdmin {
         let InterestQuery { prefix, after, limit, with_members } = query.clone();
         let limit = limit.clamp(1, INTERESTS_PER_PAGE_MAX);
         let max = u32::try_from(limit).unwrap_or(u32::MAX);
-        let (mut gathered, mut silent) = (PageBuilder::default(), Vec::new());
+        let mut gathered = PageBuilder::default();
+        let mut silent = Vec::new();
         for (node, reply) in
             self.request_all(&PeerRequest::ListInterests { prefix, after, limit: max, with_members }).await
         {
@@ -186,7 +188,8 @@ mod tests {
 
     #[test]
     fn a_member_with_an_inbox_is_named_once_with_the_lag_that_its_group_knows() {
-        let (filter, client_id) = ("$share/g/t".to_owned(), rollcall_types::ClientId::new("worker").unwrap());
+        let filter = "$share/g/t".to_owned();
+        let client_id = rollcall_types::ClientId::new("worker").unwrap();
         let mut gathered = PageBuilder::default();
         let members = vec![LocalMember { client_id: client_id.clone(), connected: true, lag: 2 }];
         gathered.add_node_page(None, vec![LocalInterest { filter: filter.clone(), subscriptions: 1, members }], false);

@@ -37,7 +37,8 @@ impl TracePoller {
         admin: Arc<ClientAdmin>,
         filter: PacketFilter,
     ) -> Result<BoxStream<'static, TraceEvent>, LiveStreamError> {
-        let (id, polled_at) = (RandomState::new().hash_one(()), Instant::now());
+        let id = RandomState::new().hash_one(());
+        let polled_at = Instant::now();
         let (responsive, reported) = Default::default();
         let request = PeerRequest::PollPacketTrace { id, filter };
         let mut poller = TracePoller { request, admin, polled_at, responsive, reported };

@@ -478,7 +478,9 @@ fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingRece
 
 /// Waits until every peer has responded or is no longer live.
 async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PeerAcks {
-    let (mut unserved, mut rejected, mut unmatched) = (Vec::new(), false, !peers.is_empty());
+    let mut unserved = Vec::new();
+    let mut rejected = false;
+    let mut unmatched = !peers.is_empty();
     if Mutant::AcknowledgedBeforePeerReceipt.is_on() {
         return PeerAcks::default();
     }

@@ -252,7 +252,8 @@ impl WillGuard for FlushedLater {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_subscribes_while_a_message_is_queued_must_pass_the_will_guard() {
-    let (nodes, flushed) = (cluster(2).await, CancellationToken::new());
+    let nodes = cluster(2).await;
+    let flushed = CancellationToken::new();
     let planned = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0, &IgnoreConditions);
     nodes[1].announces("a").await;
     let guard = Arc::new(FlushedLater(flushed.clone()));
@@ -355,7 +356,8 @@ async fn a_lost_route_is_repaired_by_the_next_digest_comparison() {
     // Whatever would have been on its way has come.
     nodes[1].forwarder.flush(nodes[0].id).await;
     assert_eq!((nodes[0].receivers("a"), nodes[0].receivers("b")), (vec![nodes[1].id], vec![]));
-    let (forwarder, stop) = (nodes[1].forwarder.clone(), CancellationToken::new());
+    let forwarder = nodes[1].forwarder.clone();
+    let stop = CancellationToken::new();
     let every = Duration::from_millis(20);
     let ended = stop.clone();
     let mut comparing = JoinSet::new();
@@ -387,7 +389,8 @@ async fn a_dead_node_with_only_qos_0_routes_delays_no_acknowledgement() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscriptions_under_a_known_summary_need_no_announcement() {
     let nodes = cluster(3).await;
-    let (node, forwarder) = (&nodes[0], &nodes[0].forwarder);
+    let node = &nodes[0];
+    let forwarder = &nodes[0].forwarder;
     node.announces("cmd/one").await;
     forwarder.route_added("cmd/two", false);
     assert!(forwarder.announce().is_none());

@@ -187,7 +187,9 @@ impl LocalRoutes {
     /// Encodes a digest of all routes.
     pub(crate) fn digest(&self) -> Bytes {
         let summary = self.routes.digest();
-        let (incarnation, sequence, digest) = (summary.incarnation.0, summary.sequence, summary.digest);
+        let incarnation = summary.incarnation.0;
+        let sequence = summary.sequence;
+        let digest = summary.digest;
         encode_item(Item::RoutesDigest(RoutesDigest { incarnation, sequence, digest }))
     }
 }

@@ -98,7 +98,8 @@ fn routes_announced_to_an_earlier_incarnation_are_discarded() {
 #[test]
 fn routes_may_come_in_parts() {
     let mut remote = with(1, 1);
-    let (first, second) = (all(1, 1, &["a"]), all(1, 1, &["b"]));
+    let first = all(1, 1, &["a"]);
+    let second = all(1, 1, &["b"]);
     let first = RoutesPart { last: false, ..first };
     assert_eq!(remote.apply_snapshot_part(PEER, first.clone()), ItemOutcome::Accepted);
     assert!(wants(&remote, "x"));

@@ -34,7 +34,8 @@ pub struct Routes {
 
 impl Routes {
     pub(crate) fn new(strategy: Strategy, summaries: Vec<String>) -> Self {
-        let (local, remote) = (LocalRoutes::new(summaries), RemoteRoutes::new(strategy));
+        let local = LocalRoutes::new(summaries);
+        let remote = RemoteRoutes::new(strategy);
         Routes { local: Mutex::new(local), remote: RwLock::new(Versioned::new(remote)), version: AtomicU64::default() }
     }
 

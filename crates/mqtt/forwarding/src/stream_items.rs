@@ -29,7 +29,8 @@ pub(crate) struct EncodedMessage {
 impl EncodedMessage {
     /// `common` has the fields that are equal for all peers. Returns `None` if the message cannot be encoded.
     pub(crate) fn encode(message: &Message, common: &NodeDelivery) -> Option<Self> {
-        let (publisher, tentative) = (common.publisher.clone(), common.is_tentative);
+        let publisher = common.publisher.clone();
+        let tentative = common.is_tentative;
         let capacity = message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES;
         match payload::encode_with_capacity(message, capacity) {
             Ok(bytes) => Some(EncodedMessage { message: bytes, publisher, tentative, shared_item: OnceLock::new() }),
@@ -64,7 +65,8 @@ impl EncodedMessage {
             client_hash: recipients.client_hash,
             id: recipients.id,
         };
-        let (publisher, tentative) = (Bytes::copy_from_slice(self.publisher()), self.tentative);
+        let publisher = Bytes::copy_from_slice(self.publisher());
+        let tentative = self.tentative;
         let will_incarnation = recipients.will_incarnation.unwrap_or_default().0;
         Bytes::from(
             StreamItem { item: Some(Item::Partial(partial)), publisher, tentative, will_incarnation }.encode_to_vec(),
@@ -147,7 +149,8 @@ mod tests {
     #[test]
     fn a_plain_item_has_the_generated_encoding() {
         for (size, id, tentative) in [(1, "", false), (128, "d", true), (20_000, "d", false)] {
-            let (message, publisher) = (vec![7; size], ClientId::new(id).ok());
+            let message = vec![7; size];
+            let publisher = ClientId::new(id).ok();
             let item = Some(Item::Message(message.clone().into()));
             let expected = StreamItem { item, publisher: id.into(), tentative, will_incarnation: 0 }.encode_to_vec();
             let encoded = EncodedMessage { message, publisher, tentative, shared_item: OnceLock::new() };

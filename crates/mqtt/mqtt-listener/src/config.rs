@@ -147,8 +147,10 @@ impl ListenerContext {
     pub(crate) fn new(broker: Arc<Broker>, config: &ListenerConfig) -> Self {
         let io = SharedCfg::new("mqtt").add(IoConfig::new().set_disconnect_timeout(FLUSH_TIMEOUT)).into();
         let name_policy = if config.plain_names { NamePolicy::Strict } else { NamePolicy::Any };
-        let (limits, certificates) = (config.limits.clone(), config.certificates.clone());
-        let (proxy_protocol, reason_strings) = (Arc::new(config.proxy_protocol.clone()), config.reason_strings);
+        let limits = config.limits.clone();
+        let certificates = config.certificates.clone();
+        let proxy_protocol = Arc::new(config.proxy_protocol.clone());
+        let reason_strings = config.reason_strings;
         let trusted_proxies = config.trusted_proxies.clone();
         ListenerContext {
             broker,

@@ -234,7 +234,8 @@ impl Acceptor {
     }
 
     fn open_quic(&mut self, address: SocketAddr) -> Result<SocketAddr, StartError> {
-        let (config, failed) = (&self.config, |source| StartError::Listen { address, source });
+        let config = &self.config;
+        let failed = |source| StartError::Listen { address, source };
         let certificates = config.certificates.as_ref().ok_or(StartError::NoCertificate)?;
         let transport_timeouts = config.limits.transport_timeouts;
         let bind =

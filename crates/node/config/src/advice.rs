@@ -24,7 +24,8 @@ pub(crate) fn for_syntax_error(line: &str, message: &str) -> Option<String> {
 
 /// Describes the first curly quote or invisible character outside strings and comments, or why a string is not closed.
 fn find_stray_character(line: &str) -> Option<String> {
-    let (mut open_quote, mut escaped) = (None, false);
+    let mut open_quote = None;
+    let mut escaped = false;
     for (character, column) in line.chars().zip(1_usize..) {
         match (open_quote, character) {
             (Some(_), _) if escaped => escaped = false,

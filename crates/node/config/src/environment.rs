@@ -158,7 +158,8 @@ fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Resu
             Err(_) => PathSegment::Name(part.to_lowercase()),
         })
         .collect();
-    let (mut pattern, mut place) = (String::new(), String::new());
+    let mut pattern = String::new();
+    let mut place = String::new();
     for step in &steps {
         match step {
             PathSegment::Name(name) => {

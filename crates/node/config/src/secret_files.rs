@@ -14,11 +14,13 @@ pub(crate) fn read_files(config: &mut Config, admin_password_file: Option<&Path>
         let place = format!("auth.bootstrap_users[{index}].password");
         fill_from_file(&mut user.password, user.password_file.as_deref(), &place, &format!("{place}_file"))?;
     }
-    let (token, file) = (&mut config.auth.backup_token, config.auth.backup_token_file.as_deref());
+    let token = &mut config.auth.backup_token;
+    let file = config.auth.backup_token_file.as_deref();
     fill_from_file(token, file, "auth.backup_token", "auth.backup_token_file")?;
     let jwt = &mut config.auth.jwt;
     fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
-    let (postgres, key) = (&mut config.auth.postgres, "auth.postgres.password");
+    let postgres = &mut config.auth.postgres;
+    let key = "auth.postgres.password";
     fill_from_file(&mut postgres.password, postgres.password_file.as_deref(), key, &format!("{key}_file"))?;
     let admin = &mut config.auth.admin_password;
     fill_from_file(admin, admin_password_file, "ROLLCALL_ADMIN_PASSWORD", "ROLLCALL_ADMIN_PASSWORD_FILE")

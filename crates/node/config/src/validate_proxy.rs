@@ -14,7 +14,8 @@ const TCP_LISTENERS: [&str; 4] = ["mqtt", "mqtts", "ws", "wss"];
 
 impl Validator {
     pub(crate) fn check_proxies(&mut self, listeners: &ListenersConfig, auth: &AuthConfig) {
-        let (named, proxies) = (&listeners.proxy_protocol_listeners, &listeners.trusted_proxies);
+        let named = &listeners.proxy_protocol_listeners;
+        let proxies = &listeners.trusted_proxies;
         for error in proxies.iter().filter_map(|proxy| Network::parse(proxy).err()) {
             self.add_error(format!("listeners.trusted_proxies: {error}"));
         }

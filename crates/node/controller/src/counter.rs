@@ -50,7 +50,8 @@ mod tests {
     #[test]
     fn the_counter_runs_as_fast_as_the_clock() {
         let counter = CpuCounter::default();
-        let (begun, from) = (Instant::now(), counter.now());
+        let begun = Instant::now();
+        let from = counter.now();
         while begun.elapsed() < Duration::from_millis(50) {
             std::hint::spin_loop();
         }

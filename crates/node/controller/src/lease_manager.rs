@@ -79,7 +79,8 @@ impl LeaseManager {
             "connections and subscriptions granted to all nodes, reported by the leader"
         );
         metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(0);
-        let (leases, rate_grants) = (LeaseTable::default(), rate_limits.map(GrantTable::new));
+        let leases = LeaseTable::default();
+        let rate_grants = rate_limits.map(GrantTable::new);
         let capacity_grants = levels.map(GrantTable::new);
         let leading = LeaderState {
             term: 0,
@@ -306,7 +307,8 @@ impl LeaseManager {
     /// Returns how long each unresponsive node has been unresponsive, as measured by this node. The leader may have
     /// started measuring later.
     pub(crate) fn unresponsive_nodes(&self) -> Vec<SilentNode> {
-        let (leading, now) = (self.leader_state.lock(), boot_time());
+        let leading = self.leader_state.lock();
+        let now = boot_time();
         let silent = |(node, silent): (&NodeId, &ActiveSilence)| {
             let owner = Owner { node: *node, incarnation: silent.incarnation };
             silent_node(owner, silent.number, u32::try_from(now.since(silent.since)).unwrap_or(u32::MAX))

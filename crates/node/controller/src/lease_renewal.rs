@@ -287,11 +287,13 @@ fn quota_from_reply(reply: HeartbeatReply) -> QuotaGranted {
     let received = std::iter::once(messages).chain(packets);
     for ((rate, parts), (per_second, received)) in granted.rates.iter_mut().zip(&mut granted.rate_shares).zip(received)
     {
-        (*rate, *parts) = (per_second, shown(received));
+        *rate = per_second;
+        *parts = shown(received);
     }
     let levels = granted.capacities.iter_mut().zip(&mut granted.capacity_shares);
     for ((level, parts), received) in levels.zip(reply.level_grants) {
-        (*level, *parts) = ((received.limit > 0).then_some(received.at_most), shown(received.parts));
+        *level = (received.limit > 0).then_some(received.at_most);
+        *parts = shown(received.parts);
     }
     granted
 }

@@ -109,7 +109,8 @@ impl Components {
             certificates,
             shown_settings,
         } = joined;
-        let (me, member) = (rejoin_request.node, settings::member(config, rejoin_request)?);
+        let me = rejoin_request.node;
+        let member = settings::member(config, rejoin_request)?;
         let connections = Connections::default();
         let initial_format = directory.initial_format()?;
         let topology = rollcall_serving::topology(bootstrap);
@@ -134,11 +135,13 @@ impl Components {
         let resources = Arc::new(ResourceCompiler::new(replication.clone()).await);
         watch_identity_providers(&resources.catalog(), Arc::<Admission>::downgrade(&admission));
         let inbox_routes = replication.inbox_routes().clone();
-        let (strategy, summaries) = (settings::shared_strategy(config), config.cluster.route_summaries.clone());
+        let strategy = settings::shared_strategy(config);
+        let summaries = config.cluster.route_summaries.clone();
         let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), strategy, summaries, inbox_routes));
         replication.follow_inbox_routes(forwarder.routes());
         replication.filter_feeds(forwarder.clone(), gate.clone());
-        let (groups, marks) = (replication.groups().clone(), Arc::<EventDeliveryProgress>::default());
+        let groups = replication.groups().clone();
+        let marks = Arc::<EventDeliveryProgress>::default();
         let broker = Broker::new(
             BrokerConfig { cluster_id: bootstrap.cluster_id.clone(), ..settings::broker(config) },
             rollcall_broker::Dependencies {
@@ -167,7 +170,8 @@ impl Components {
         maintenance.spawn(publish_events(device_events, broker.session_events.clone()));
         let streams = IncomingStreams::new(Arc::new(StreamReceiver::new(broker.delivery.clone(), forwarder.routes())));
 
-        let (expected, burst_percent) = (config.cluster.expect_nodes, config.limits.effective().burst_percent);
+        let expected = config.cluster.expect_nodes;
+        let burst_percent = config.limits.effective().burst_percent;
         let capacities =
             CapacityShare::new(member.capacities, equal_capacity_shares(config, expected), broker.limits.clone());
         let even = equal_rate_shares(config, expected);
@@ -234,7 +238,8 @@ impl Components {
         shutting_down: watch::Receiver<bool>,
         log_level: Arc<dyn LogLevel>,
     ) -> Dependencies {
-        let (Member { replication, broker, .. }, name) = (&*self.member, &config.node.name);
+        let Member { replication, broker, .. } = &*self.member;
+        let name = &config.node.name;
         let clients = ClientAdmin::new(broker);
         Dependencies {
             presence: replication.presence().clone(),

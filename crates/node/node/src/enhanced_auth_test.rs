@@ -123,8 +123,10 @@ async fn a_custom_auth_method_authenticates_socket_connections() {
     let mqtt = free();
     let mut config = Config::default();
     config.node.data_dir = folder.path().join("data");
-    (config.listeners.mqtt, config.listeners.mesh) = (Some(mqtt), free());
-    (config.listeners.http, config.listeners.admin) = (Some(free()), Some(free()));
+    config.listeners.mqtt = Some(mqtt);
+    config.listeners.mesh = free();
+    config.listeners.http = Some(free());
+    config.listeners.admin = Some(free());
     let password = Some(Secret::new("a password that nobody uses"));
     config.auth.bootstrap_users =
         vec![BootstrapUser { username: "ada".to_owned(), password, ..BootstrapUser::default() }];

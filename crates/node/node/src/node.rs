@@ -114,7 +114,8 @@ impl Node {
         log: LogHooks,
         methods: Vec<Arc<dyn EnhancedAuthenticator>>,
     ) -> Result<Node, StartError> {
-        let (shown_settings, config) = (effective_settings(&loaded), loaded.config);
+        let shown_settings = effective_settings(&loaded);
+        let config = loaded.config;
         config.validate()?;
         let metrics = metrics_text::renderer();
         // Validate the settings now, so that invalid ones stop the node before it becomes a cluster member.
@@ -136,7 +137,8 @@ impl Node {
         MqttListeners::check_addresses(&settings::listeners(&config, None))
             .map_err(|error| StartError::Listen(error.to_string()))?;
 
-        let (parts, gateway_dependencies) = (Arc::default(), Arc::default());
+        let parts = Arc::default();
+        let gateway_dependencies = Arc::default();
         let readiness = Arc::new(NodeReadiness {
             health_check: log.health_check,
             components: Arc::downgrade(&parts),
@@ -158,8 +160,8 @@ impl Node {
         };
         let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))
             .map_err(|error| StartError::Gateway(error.to_string()))?;
-        let (advertised_hello, calls) =
-            (Arc::new(AdvertisedHello::default()), Arc::new(PeerCallDispatcher(Arc::clone(&parts))));
+        let advertised_hello = Arc::new(AdvertisedHello::default());
+        let calls = Arc::new(PeerCallDispatcher(Arc::clone(&parts)));
         let mesh_files = certificates::load(&config)?;
         let mut mesh = settings::mesh(&config);
         mesh.tls = mesh_files.as_ref().map(|files| Arc::unwrap_or_clone(files.current()));
@@ -168,7 +170,8 @@ impl Node {
         readiness.mesh.get_or_init(|| Arc::downgrade(&mesh));
         let mesh_certificates = mesh_files.map(|files| certificates::watch(files, Arc::clone(&mesh), &reloader));
 
-        let (stop, leaving) = (CancellationToken::new(), Arc::new(watch::Sender::new(false)));
+        let stop = CancellationToken::new();
+        let leaving = Arc::new(watch::Sender::new(false));
         let startup = Startup {
             second_cluster: SecondClusterGuard::new(&config, &mesh),
             config,
@@ -325,7 +328,8 @@ impl Startup {
         let peers = founding.members.iter().filter(|member| member.id != me);
         self.mesh.set_peers(peers.map(|member| (member.id, member.addresses.mesh.clone())).collect());
 
-        let (config, rejoin_request) = (&self.config, &introducing.request);
+        let config = &self.config;
+        let rejoin_request = &introducing.request;
         let joined = ComponentInputs {
             config,
             bootstrap: &founding,
@@ -352,7 +356,8 @@ impl Startup {
             self.open_api(parts);
         }
 
-        let (tasks, background) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let background = CancellationToken::new();
         self.spawn_background_tasks(parts, &tasks, &background);
 
         let result = self.serve_while_consistent(parts, &founding, introducing, stop).await;
@@ -381,7 +386,8 @@ impl Startup {
         introducing: RejoinClient,
         stop: CancellationToken,
     ) -> Result<(), StartError> {
-        let (groups, stop) = (parts.member.replication.groups(), stop.child_token());
+        let groups = parts.member.replication.groups();
+        let stop = stop.child_token();
         let mut serving = std::pin::pin!(self.serve(parts, founding, introducing, stop.clone()));
         let error = tokio::select! {
             result = &mut serving => return result,
@@ -449,7 +455,8 @@ impl Startup {
             replication.clone(),
             stop.clone(),
         ));
-        let (accounts, certificates) = (parts.accounts.clone(), self.certificates.clone());
+        let accounts = parts.accounts.clone();
+        let certificates = self.certificates.clone();
         tasks.spawn(accounts::watch_offline_sessions(accounts.clone(), broker.clone(), stop.clone()));
         tasks.spawn(accounts::watch_access_changes(
             replication.clone(),
@@ -468,7 +475,8 @@ impl Startup {
             hello: self.hello(),
         };
         tasks.spawn(members.run(stop.clone()));
-        let (forwarder, stop) = (parts.forwarder.clone(), stop.clone());
+        let forwarder = parts.forwarder.clone();
+        let stop = stop.clone();
         tasks.spawn(async move { forwarder.send_digests_periodically(ROUTE_DIGEST_INTERVAL, stop).await });
     }
 

@@ -208,7 +208,8 @@ fn limit_or_max(max: u32) -> usize {
 /// Returns each partition's share of the retained message limits. The leader writes its values into each log entry, so
 /// replicas agree even if their memory differs.
 pub(crate) fn retained_limits(config: &Config, partitions: u16) -> RetainedLimits {
-    let (memory, disk) = (rollcall_platform::memory::limit(), disk_bytes(&config.node.data_dir));
+    let memory = rollcall_platform::memory::limit();
+    let disk = disk_bytes(&config.node.data_dir);
     let RetainedSize { messages, bytes } = RetainedSize::of_partition(&config.limits, partitions, memory, disk);
     RetainedLimits { messages, bytes }
 }
@@ -216,7 +217,8 @@ pub(crate) fn retained_limits(config: &Config, partitions: u16) -> RetainedLimit
 /// Returns the limits of one inbox group. The group leader's values apply.
 fn inbox_limits(config: &Config, partitions: u16) -> InboxLimits {
     let queue = config.limits.persistent_queue();
-    let (limits, groups) = (&config.limits, InboxGroup::all(partitions.max(1)).count() as u64);
+    let limits = &config.limits;
+    let groups = InboxGroup::all(partitions.max(1)).count() as u64;
     let or_unbounded = |max: u64| if max == 0 { u64::MAX } else { max };
     InboxLimits {
         messages: u32::try_from(limit_or_max(queue.messages)).unwrap_or(u32::MAX),
@@ -293,7 +295,8 @@ fn mqtt_threads(profile: Profile) -> usize {
 }
 
 pub(crate) fn store(config: &Config) -> StoreConfig {
-    let (default, data_dir) = (StoreConfig::default(), &config.node.data_dir);
+    let default = StoreConfig::default();
+    let data_dir = &config.node.data_dir;
     StoreConfig {
         segment_bytes: scale_to_disk(default.segment_bytes, data_dir),
         compaction_threshold_bytes: scale_to_disk(default.compaction_threshold_bytes, data_dir),
@@ -395,7 +398,8 @@ mod tests {
             InboxLimits { messages: u32::MAX, bytes: rollcall_inbox::DEFAULT_QUEUE_BYTES, group_bytes: 1 << 30 }
         );
         assert_eq!(inbox_limits(&config, 64).group_bytes, 256 << 20);
-        (config.limits.inbox_bytes, config.limits.client_queue_messages) = (0, Some(1000));
+        config.limits.inbox_bytes = 0;
+        config.limits.client_queue_messages = Some(1000);
         assert_eq!(inbox_limits(&config, 4), InboxLimits { messages: 1000, bytes: 256 << 20, group_bytes: u64::MAX });
     }
 
@@ -459,8 +463,12 @@ mod tests {
     fn disabled_limits_fall_back_to_protocol_or_mesh_limits() {
         let mut config = Config::default();
         let limits = &mut config.limits;
-        (limits.packet_bytes_max, limits.payload_bytes_max, limits.client_id_bytes_max) = (0, 0, 0);
-        (limits.topic_bytes_max, limits.topic_levels_max, limits.session_expiry_max_s) = (0, 0, 0);
+        limits.packet_bytes_max = 0;
+        limits.payload_bytes_max = 0;
+        limits.client_id_bytes_max = 0;
+        limits.topic_bytes_max = 0;
+        limits.topic_levels_max = 0;
+        limits.session_expiry_max_s = 0;
         config.validate().unwrap();
         let limits = client_limits(&config);
         assert_eq!((limits.packet_bytes_max, limits.client_id_bytes_max), (PACKET_BYTES_MAX, 65_535));

@@ -89,7 +89,8 @@ impl SpoolSpaceMonitor {
 
     /// Passes the limit of the fullest disk to the broker, until the future is dropped.
     pub async fn run(self: Arc<Self>) {
-        let (mut reports, groups) = (Reports::default(), self.member.replication.groups());
+        let mut reports = Reports::default();
+        let groups = self.member.replication.groups();
         loop {
             if self.member.broker.exporter.has_spools() {
                 let local = self.measure().await;
@@ -145,7 +146,8 @@ mod tests {
 
     #[test]
     fn the_smallest_disk_limits_the_spools_until_its_node_is_removed() {
-        let (reports, large) = (&mut Reports::default(), Some((0, 10_240)));
+        let reports = &mut Reports::default();
+        let large = Some((0, 10_240));
         assert_eq!(update(reports, &[large, Some((0, 300))]), (200, false));
         assert_eq!(update(reports, &[large, Some((200, 100))]), (200, false));
         assert_eq!(update(reports, &[large, None]), (200, false));
@@ -154,7 +156,8 @@ mod tests {
 
     #[test]
     fn a_full_disk_stops_the_spools_only_while_its_node_serves() {
-        let (reports, large) = (&mut Reports::default(), Some((0, 10_240)));
+        let reports = &mut Reports::default();
+        let large = Some((0, 10_240));
         assert_eq!(update(reports, &[large, Some((280, 20))]), (200, true));
         assert_eq!(update(reports, &[large, None]), (8_192, false));
     }

@@ -38,7 +38,8 @@ impl ResourceCompiler {
             }
             applied.state.resources().clone()
         };
-        let (catalog, revision) = (self.catalog(), resources.revision());
+        let catalog = self.catalog();
+        let revision = resources.revision();
         match tokio::task::spawn_blocking(move || catalog.update(resources)).await {
             Ok(()) => _ = self.revision.fetch_max(revision, Ordering::SeqCst),
             Err(error) => tracing::error!(%error, "failed to compile the resources"),

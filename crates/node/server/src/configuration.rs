@@ -24,7 +24,8 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
             Err(Failure::from_messages(problems.iter().map(ToString::to_string).collect()))
         }
     });
-    let (file, errors) = (path.display(), checked.as_ref().err().map_or(&[][..], Failure::messages));
+    let file = path.display();
+    let errors = checked.as_ref().err().map_or(&[][..], Failure::messages);
     if arguments.json {
         let file = file.to_string();
         output::json(json!({ "file": file, "valid": errors.is_empty(), "errors": errors, "warnings": warnings }))?;

@@ -55,7 +55,8 @@ pub async fn bootstrap_cluster<E: From<ServeError>>(
         initialize(true).await;
     }
     let late = tokio::time::Instant::now() + INITIALIZE_DELAY;
-    let (mut with_accounts, mut form) = (std::pin::pin!(with_accounts), None);
+    let mut with_accounts = std::pin::pin!(with_accounts);
+    let mut form = None;
     while !is_bootstrapped(me, founder, topology, replication).await {
         if founder && tokio::time::Instant::now() >= late {
             initialize(false).await;

@@ -117,15 +117,19 @@ impl Member {
     /// Spawns the tasks that run with or without a lease, until `stop` is cancelled.
     pub fn spawn_background_tasks(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         tasks.spawn(Arc::clone(&self.events).run(stop.clone()));
-        let (replication, broker) = (Arc::clone(&self.replication), Arc::clone(&self.broker));
+        let replication = Arc::clone(&self.replication);
+        let broker = Arc::clone(&self.broker);
         tasks.spawn(ingest_feeds(replication, broker, Arc::clone(&self.events), stop.clone()));
-        let (replication, broker) = (Arc::clone(&self.replication), Arc::clone(&self.broker));
+        let replication = Arc::clone(&self.replication);
+        let broker = Arc::clone(&self.broker);
         tasks.spawn(repair_retained_wills(replication, broker, self.gate.clone(), stop.clone()));
         tasks.spawn(activity::run(Arc::clone(&self.replication), Arc::clone(&self.broker), stop.clone()));
         tasks.spawn(run_broker_tasks(Arc::clone(&self.broker), self.config.sys_interval, stop.clone()));
-        let (member, ended) = (Arc::clone(self), stop.clone());
+        let member = Arc::clone(self);
+        let ended = stop.clone();
         tasks.spawn(async move { member.leases.run(ended).await });
-        let (member, ended) = (Arc::clone(self), stop.clone());
+        let member = Arc::clone(self);
+        let ended = stop.clone();
         tasks.spawn(async move {
             poll_liveness(member.replication.groups(), &member.leases, member.config.lease, &ended).await
         });
@@ -239,7 +243,8 @@ async fn run_broker_tasks(broker: Arc<Broker>, sys_interval: Duration, stop: Can
             broker.system_topics.publish();
         }
     };
-    let (retained, shared) = (Arc::clone(&broker.retained).run(), Arc::clone(&broker.shared).dispatch_orphans());
+    let retained = Arc::clone(&broker.retained).run();
+    let shared = Arc::clone(&broker.shared).dispatch_orphans();
     let gauges = async {
         loop {
             tokio::time::sleep(GAUGE_INTERVAL).await;

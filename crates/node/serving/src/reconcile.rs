@@ -178,7 +178,8 @@ impl Sweep {
         if !self.replication.catch_up(partition).await {
             return None;
         }
-        let (owner, mut after) = (self.owner, self.cursors.remove(&partition));
+        let owner = self.owner;
+        let mut after = self.cursors.remove(&partition);
         let scan = run_blocking(move || {
             let mut claims = Vec::new();
             for batch in clients.chunks(SCAN_BATCH) {
@@ -233,7 +234,8 @@ impl Sweep {
 
 /// Removes and returns as many clients as the budget allows.
 fn take_sample(unchecked: &mut Vec<ClientId>, budget: Budget, is_remote: impl Fn(&ClientId) -> bool) -> Vec<ClientId> {
-    let (mut sample, mut remote) = (Vec::new(), 0);
+    let mut sample = Vec::new();
+    let mut remote = 0;
     while sample.len() < budget.sockets
         && remote < budget.remote_sockets
         && let Some(client_id) = unchecked.pop()
@@ -254,7 +256,8 @@ mod tests {
 
     #[test]
     fn the_feeds_are_stalled_unless_every_partition_was_read_recently() {
-        let (feeds, start) = (FeedHealth::default(), Instant::now());
+        let feeds = FeedHealth::default();
+        let start = Instant::now();
         feeds.record_read(PartitionId(0));
         assert!(feeds.is_stalled(2, start));
         feeds.record_read(PartitionId(1));
@@ -265,7 +268,8 @@ mod tests {
     #[test]
     fn periodic_rounds_send_a_fixed_number_of_queries_and_reach_every_client() {
         let is_remote = |id: &ClientId| !id.as_str().ends_with('0');
-        let (mut unchecked, mut reached) = (clients(1_000), BTreeSet::new());
+        let mut unchecked = clients(1_000);
+        let mut reached = BTreeSet::new();
         while !unchecked.is_empty() {
             let sample = take_sample(&mut unchecked, Budget::PERIODIC, is_remote);
             assert!(sample.iter().filter(|id| is_remote(id)).count() <= Budget::PERIODIC.remote_sockets);

@@ -262,7 +262,8 @@ impl<'a> ServingLoop<'a> {
     }
 
     fn registration(&self, node: NodeId, after: Incarnation) -> ClusterChange {
-        let (directory, addresses) = (self.member.config.directory, self.member.config.addresses.clone());
+        let directory = self.member.config.directory;
+        let addresses = self.member.config.addresses.clone();
         let process = self.member.config.process;
         let registration = Registration { node, directory, addresses, after, process };
         ClusterChange::Liveness(Box::new(LivenessChange::Register(registration)))

@@ -196,7 +196,8 @@ impl Mesh {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let (lane, one_way) = (lane & !ONE_WAY, lane & ONE_WAY != 0);
+        let one_way = lane & ONE_WAY != 0;
+        let lane = lane & !ONE_WAY;
         let call =
             self.begin_request(to, Request { kind, group, lane, payload, one_way, ..Request::default() }, deadline)?;
         if one_way { Ok(Bytes::new()) } else { call.wait().await }

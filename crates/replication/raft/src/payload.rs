@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn an_optional_tail_is_decoded_and_the_encoding_without_it_is_unchanged() {
-        let (value, tail) = (7u32, "later".to_owned());
+        let value = 7u32;
+        let tail = "later".to_owned();
         let with = encode_with_tail(&value, Some(&tail)).unwrap_or_default();
         let without = encode_with_tail::<_, String>(&value, None).unwrap_or_default();
         assert_eq!(Ok(&without), encode(&value).as_ref());

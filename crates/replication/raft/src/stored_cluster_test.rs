@@ -100,7 +100,8 @@ fn the_cluster_snapshot_includes_restore_progress() {
         assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
         (snapshot[0], state.is_restoring())
     };
-    let (backup, by) = (BackupId([7; 16]), Actor::default());
+    let backup = BackupId([7; 16]);
+    let by = Actor::default();
     let user = User { username: "dev".to_owned(), password_hash: "$argon2id$".to_owned(), role: Role::Admin };
     let step = |step| ClusterChange::Restore(Box::new(step));
     assert_eq!(apply(1, ClusterChange::Form(Box::new(founding()))), (1, false));
@@ -128,7 +129,8 @@ fn inbox_groups_come_with_the_snapshot_of_the_cluster_group_in_format_6() {
 
 #[test]
 fn the_snapshot_of_the_cluster_group_ends_in_sections_in_format_7() {
-    let (mut state, asked) = (ClusterState::default(), BTreeSet::from([NodeId(1)]));
+    let mut state = ClusterState::default();
+    let asked = BTreeSet::from([NodeId(1)]);
     let changes = [
         ClusterChange::Form(Box::new(founding())),
         ClusterChange::FoundInboxes { asked: asked.clone() },
@@ -145,7 +147,8 @@ fn the_snapshot_of_the_cluster_group_ends_in_sections_in_format_7() {
 
 #[test]
 fn deletions_of_users_are_stored_only_after_format_7_is_adopted() {
-    let (mut state, asked) = (ClusterState::default(), BTreeSet::from([NodeId(1)]));
+    let mut state = ClusterState::default();
+    let asked = BTreeSet::from([NodeId(1)]);
     let put_and_delete = |name: &str| {
         let user = User { username: name.to_owned(), password_hash: "$argon2id$".to_owned(), role: Role::Client };
         [ClusterChange::PutUser(user), ClusterChange::DeleteUser { username: name.to_owned() }]

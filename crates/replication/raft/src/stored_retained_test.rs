@@ -148,7 +148,8 @@ fn format_1_retained_message_encoding_and_replay_are_stable() {
 #[test]
 fn the_versions_of_topics_are_stored_in_format_8_and_survive_a_snapshot() {
     let delayed = |topic: &str| {
-        let (topic, properties) = (topic.to_owned(), MessageProperties::default());
+        let topic = topic.to_owned();
+        let properties = MessageProperties::default();
         let message = Message { topic, payload: vec![1], qos: QoS::AtLeastOnce, retain: true, properties };
         RetainedOperation::StoreDelayed(Box::new(message), RetainedVersion { generation: 5, position: 2 })
     };
@@ -165,7 +166,8 @@ fn the_versions_of_topics_are_stored_in_format_8_and_survive_a_snapshot() {
 
 #[test]
 fn the_order_of_writes_is_stored_in_format_9_and_survives_a_snapshot() {
-    let (topic, properties) = ("a".to_owned(), MessageProperties::default());
+    let topic = "a".to_owned();
+    let properties = MessageProperties::default();
     let message = Message { topic, payload: vec![1], qos: QoS::AtLeastOnce, retain: true, properties };
     let positions = [WritePosition::of_will(Epoch(7)), WritePosition::of_publish(Epoch(7))];
     let mut operations = Vec::from(positions.map(|position| RetainedOperation::ordered(&message, "car", position)));

@@ -154,7 +154,8 @@ pub(crate) fn apply_log<S: ReplicatedState>(
         outcomes.iter().map(|o| o.1.clone()).collect::<Vec<_>>()
     );
     let (last, membership, bytes) = replica.snapshot(None).unwrap();
-    let (file, what) = (format!("{name}-snapshot"), [("the state after the log", bytes.clone())]);
+    let file = format!("{name}-snapshot");
+    let what = [("the state after the log", bytes.clone())];
     let snapshot = stored_in(written_now, &file, &what).remove(0);
     assert_eq!(hex(&bytes), hex(&snapshot), "the log makes another state");
     assert_eq!((last, membership.membership()), (Some(log_id(3, 5)), &joint()));

@@ -30,7 +30,8 @@ fn unconfirmed_and_reissued_wills_keep_their_bytes_and_survive_a_snapshot() {
 
     let mut kept = Partition::new(PartitionId(3), LIMITS);
     let outcomes = kept.presence.apply(LogIndex(1), command.clone());
-    let (mut reissued, housekeeping) = (kept.clone(), vec![MaintenanceStep::FireWills { limit: 1 }]);
+    let mut reissued = kept.clone();
+    let housekeeping = vec![MaintenanceStep::FireWills { limit: 1 }];
     reissued.presence.apply(LogIndex(2), PartitionCommand { at: ClusterTime(1001), batches: Vec::new(), housekeeping });
     let query = PartitionQuery::ReissuedWills(client, Epoch(3));
     let result = query_state(&reissued, &query);

@@ -127,7 +127,8 @@ impl DataDirectory {
     /// each server process. If an old copy of the directory is restored, the cluster detects it because the count is
     /// lower than the one it has recorded. Blocks on disk I/O.
     pub fn increment_start_count(&self) -> Result<u64, DirectoryError> {
-        let (count, path) = (self.next_start_count()?, self.inner.path.join("starts"));
+        let count = self.next_start_count()?;
+        let path = self.inner.path.join("starts");
         let written = atomic_file::replace(&path, &[format!("{count}\n").as_bytes()]);
         written.map(|()| count).map_err(|source| DirectoryError::Io { path, source })
     }
@@ -231,7 +232,8 @@ mod tests {
     #[test]
     fn a_copied_directory_has_a_new_location_id_and_the_old_start_count() {
         let place = tempfile::tempdir().unwrap();
-        let (path, copy) = (place.path().join("a"), place.path().join("b"));
+        let path = place.path().join("a");
+        let copy = place.path().join("b");
         let directory = DataDirectory::open(&path).unwrap();
         assert_eq!(directory.increment_start_count().unwrap(), 1);
         let here = directory.location_id().unwrap();

@@ -80,7 +80,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = MonitoringFile::in_directory(&DataDirectory::open(folder.path()).unwrap());
         assert_eq!(read(&file), (Vec::new(), true));
-        let (first, second) = (file.append(b"a").unwrap(), file.append(b"b").unwrap());
+        let first = file.append(b"a").unwrap();
+        let second = file.append(b"b").unwrap();
         assert_eq!(read(&file), (b"ab".to_vec(), true));
         for length in (first + 1..second).rev() {
             OpenOptions::new().write(true).open(&file.path).unwrap().set_len(length).unwrap();

@@ -61,7 +61,10 @@ impl AsyncRuntime for Runtime {
         C: Future + OptionalSend,
         D: Future + OptionalSend,
     {
-        let (mut a, mut b, mut c, mut d) = (pin!(a), pin!(b), pin!(c), pin!(d));
+        let mut a = pin!(a);
+        let mut b = pin!(b);
+        let mut c = pin!(c);
+        let mut d = pin!(d);
         poll_fn(|context| {
             if let Poll::Ready(value) = a.as_mut().poll(context) {
                 return Poll::Ready(Select4::First(value));

@@ -53,7 +53,9 @@ impl BackupHeader {
             rest = after;
             String::from_utf8(text.to_vec()).ok()
         };
-        let (cluster_id, cluster_name, program) = (text()?, text()?, text()?);
+        let cluster_id = text()?;
+        let cluster_name = text()?;
+        let program = text()?;
         rest.is_empty().then_some(BackupHeader {
             id: BackupId(*id),
             taken_at: WallTime::from_unix_ms(u64::from_le_bytes(*taken_at)),

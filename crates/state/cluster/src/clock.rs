@@ -75,7 +75,9 @@ impl ClusterClock {
     /// Updates the clock from a time that a peer reported, or that this replica saved before a restart.
     pub fn merge(&mut self, reading: ClockReading, now: BootTime) {
         if reading.era > self.era {
-            (self.era, self.is_synchronized, self.anchor) = (reading.era, false, None);
+            self.era = reading.era;
+            self.is_synchronized = false;
+            self.anchor = None;
             self.advance(self.last_applied, now);
         }
         if reading.era == self.era {
@@ -97,7 +99,8 @@ impl ClusterClock {
         if let Some(estimate) = self.estimate.take() {
             self.advance(estimate.at(now), now);
         }
-        (self.era, self.is_synchronized) = (term, true);
+        self.era = term;
+        self.is_synchronized = true;
     }
 
     #[must_use]

@@ -67,7 +67,8 @@ pub struct Member {
 
 impl Member {
     pub(crate) fn new(name: NodeName, directory: DirectoryId, addresses: NodeAddresses, joined_at: WallTime) -> Self {
-        let (incarnation, retired) = (Incarnation(0), Incarnation(0));
+        let incarnation = Incarnation(0);
+        let retired = Incarnation(0);
         Member { name, directory, addresses, joined_at, incarnation, retired, leaving: false }
     }
 

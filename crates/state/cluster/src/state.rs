@@ -115,7 +115,8 @@ impl ClusterState {
             let ClusterChange::Form(founding) = change else { return Err(ClusterRefusal::NotFormed) };
             return self.bootstrap(*founding);
         };
-        let (now, max) = (self.real_now(), self.policies_max());
+        let now = self.real_now();
+        let max = self.policies_max();
         match change {
             ClusterChange::Form(_) => Ok(ClusterOutcome::AlreadyFormed { cluster_id: facts.cluster_id.clone() }),
             ClusterChange::RegisterIncarnation { node, directory, addresses, after } => {

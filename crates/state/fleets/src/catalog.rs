@@ -73,7 +73,8 @@ impl Catalog {
         for fleet in fleets {
             if let Some(known) = self.fleets.iter_mut().find(|known| known.fleet.name == fleet.name) {
                 if known.fleet != fleet {
-                    (known.fleet, known.passes_left) = (fleet, passes_left);
+                    known.fleet = fleet;
+                    known.passes_left = passes_left;
                 }
             } else if let Some(slot) = self.free_slot() {
                 self.fleets.push(KnownFleet { fleet, slot, passes_left });
@@ -107,12 +108,14 @@ impl Catalog {
 
     /// Marks the members of all fleets as unknown.
     pub(crate) fn invalidate(&mut self) {
-        (self.cursor, self.passes_left) = (None, 1);
+        self.cursor = None;
+        self.passes_left = 1;
         self.fleets.iter_mut().for_each(|known| known.passes_left = 1);
     }
 
     pub(crate) fn finish_pass(&mut self) {
-        (self.cursor, self.passes_left) = (None, self.passes_left.saturating_sub(1));
+        self.cursor = None;
+        self.passes_left = self.passes_left.saturating_sub(1);
         self.fleets.iter_mut().for_each(|known| known.passes_left = known.passes_left.saturating_sub(1));
     }
 

@@ -105,8 +105,11 @@ impl Lookahead {
         // Most callers read only the first page.
         let ahead = if after.is_some() || is_retry { members.max(self.total) / SCANS_PER_LIST } else { 0 };
         let capacity = limit + ahead.max(DEVICES_PER_CHUNK);
-        let (mut keys, mut chunk) = (Vec::<SortKey>::new(), Vec::<SortKey>::new());
-        let (mut position, mut first_dropped, mut total) = (None::<ClientId>, None::<SortKey>, 0);
+        let mut keys = Vec::<SortKey>::new();
+        let mut chunk = Vec::<SortKey>::new();
+        let mut position = None::<ClientId>;
+        let mut first_dropped = None::<SortKey>;
+        let mut total = 0;
         loop {
             position = source.read(|state, directory| query.scan(state, directory, position.as_ref(), &mut chunk))?;
             total += chunk.len();
@@ -122,7 +125,9 @@ impl Lookahead {
         }
         keys.sort_unstable();
         keys.shrink_to_fit();
-        (self.keys, self.reaches_end, self.total) = (keys, first_dropped.is_none(), total);
+        self.keys = keys;
+        self.reaches_end = first_dropped.is_none();
+        self.total = total;
         Some(())
     }
 }

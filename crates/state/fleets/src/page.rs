@@ -37,7 +37,8 @@ impl Cursor {
     pub fn parse(text: &str) -> Option<Cursor> {
         let (traversal, rest) = text.split_once('.')?;
         let (rank, client_id) = rest.split_once('.')?;
-        let (traversal, rank) = (u64::from_str_radix(traversal, 16).ok()?, u128::from_str_radix(rank, 16).ok()?);
+        let traversal = u64::from_str_radix(traversal, 16).ok()?;
+        let rank = u128::from_str_radix(rank, 16).ok()?;
         Some(Cursor { rank, client_id: client_id.to_owned(), traversal })
     }
 

@@ -147,7 +147,8 @@ impl ListQuery for DeviceQuery {
         after: Option<&ClientId>,
         keys: &mut Vec<SortKey>,
     ) -> Option<ClientId> {
-        let (slot, now) = (state.catalog.ready_slot(&self.fleet)?, directory.now());
+        let slot = state.catalog.ready_slot(&self.fleet)?;
+        let now = directory.now();
         let search = SearchText::new(&self.search);
         state.members.visit(after, DEVICES_PER_CHUNK, |client_id, device| {
             if let Some(rank) = self.rank(device, slot, now, directory)
@@ -160,7 +161,8 @@ impl ListQuery for DeviceQuery {
 
     /// A device whose rank has changed since the scan keeps its position, or the worst flapper would often be missing.
     fn item(&self, state: &FleetState, directory: &dyn Directory, key: &SortKey) -> Option<ListedDevice> {
-        let (device, now) = (state.members.devices.get(&key.client_id)?, directory.now());
+        let device = state.members.devices.get(&key.client_id)?;
+        let now = directory.now();
         self.rank(device, state.catalog.ready_slot(&self.fleet)?, now, directory)?;
         Some(ListedDevice {
             client_id: key.client_id.clone(),

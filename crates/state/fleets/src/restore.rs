@@ -33,9 +33,11 @@ impl FleetState {
         let notable = members.devices.into_iter().filter(|(_, device)| {
             device.is_retired || device.symptoms.is_some() || device.recent != RecentDisconnects::default()
         });
-        let (mut notable, mut part) = (notable.peekable(), 0);
+        let mut notable = notable.peekable();
+        let mut part = 0;
         while notable.peek().is_some() {
-            let (mut devices, mut bytes) = (Vec::new(), 0);
+            let mut devices = Vec::new();
+            let mut bytes = 0;
             while devices.len() < DEVICES_PER_STEP
                 && bytes < PART_BYTES
                 && let Some((client_id, mut device)) = notable.next()

@@ -136,7 +136,8 @@ impl KnownRule {
     /// Frequent outages count once per interval, which is long enough that they never shorten the first grace period.
     fn is_separate_outage(&self, now: ClusterTime) -> bool {
         let [newest, previous, ..] = self.outages;
-        let (gap, interval) = (now.since(newest), OUTAGE_SPACING_MS.max(self.grace_ms() / 2));
+        let gap = now.since(newest);
+        let interval = OUTAGE_SPACING_MS.max(self.grace_ms() / 2);
         // An outage in progress is logged repeatedly.
         gap >= GRACE_MS_MIN && gap.max(newest.since(previous)) >= interval
     }
@@ -157,7 +158,8 @@ impl KnownRule {
 
     pub(crate) fn open(&self, last_alert: &mut u64, since: ClusterTime, directory: &dyn Directory) -> OpenAlert {
         *last_alert += 1;
-        let (raised_at_ms, since_ms) = (directory.unix_ms(directory.now()), directory.unix_ms(since));
+        let raised_at_ms = directory.unix_ms(directory.now());
+        let since_ms = directory.unix_ms(since);
         OpenAlert { rule: self.key, number: *last_alert, raised_at_ms, since_ms, muted: false, announced: false }
     }
 

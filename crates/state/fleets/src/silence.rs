@@ -23,7 +23,8 @@ pub(crate) struct Period {
 impl Period {
     pub(crate) fn of(report: &ActivityReport, batch: &ActivityBatch, now: ClusterTime) -> Period {
         let convert = |ms: u64| ClusterTime(now.0.saturating_sub(batch.sent_at_ms.saturating_sub(ms)));
-        let (activity, since) = (report.activity, convert(report.since_ms));
+        let activity = report.activity;
+        let since = convert(report.since_ms);
         let through = match activity {
             Activity::Publishing(_) | Activity::HttpPublish => since,
             Activity::Quiet(_) => now,
@@ -80,10 +81,12 @@ impl Silence {
         self.through = self.through.max(period.through);
         if period.has_published && period.since >= self.since {
             self.absence_ms = self.absence_ms.min(self.through.since(period.through));
-            (self.since, self.has_published) = (period.since, true);
+            self.since = period.since;
+            self.has_published = true;
         } else if period.since < self.since && !self.has_published {
             self.absence_ms = self.absence_ms.max(self.since.since(period.through));
-            (self.since, self.has_published) = (period.since, period.has_published);
+            self.since = period.since;
+            self.has_published = period.has_published;
         } else {
             self.absence_ms = self.absence_ms.max(gap_ms);
         }

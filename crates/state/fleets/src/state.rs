@@ -160,7 +160,8 @@ impl FleetState {
     }
 
     fn end_mutes(&mut self, directory: &dyn Directory) {
-        let (before, unix_ms) = (self.rules.mutes.len(), directory.unix_ms(directory.now()));
+        let before = self.rules.mutes.len();
+        let unix_ms = directory.unix_ms(directory.now());
         self.rules.mutes.retain(|mute| !mute.has_ended(unix_ms));
         if self.rules.mutes.len() < before {
             self.catalog.request_pass();
@@ -242,7 +243,9 @@ impl FleetState {
     /// Copies only what the following scan cannot derive.
     fn restore_device(&mut self, client_id: ClientId, Device { is_retired, recent, symptoms, .. }: Device) {
         let device = self.members.devices.entry(client_id).or_default();
-        (device.is_retired, device.recent, device.symptoms) = (is_retired, recent, symptoms);
+        device.is_retired = is_retired;
+        device.recent = recent;
+        device.symptoms = symptoms;
     }
 
     #[must_use]
@@ -256,7 +259,8 @@ impl FleetState {
         if self.awaits_resume {
             return vec![FleetCommand::Resume];
         }
-        let (mut commands, now) = (Vec::new(), directory.now());
+        let mut commands = Vec::new();
+        let now = directory.now();
         let unix_ms = directory.unix_ms(now);
         if self.members.first_due(now).is_some()
             || self.catalog.has_expired_selector(now)

@@ -60,7 +60,8 @@ impl Members {
         cause: Cause,
         cx: &mut Context<'_>,
     ) {
-        let (derived, device) = ((&mut self.counts, &mut self.timers), self.devices.get_mut(client_id));
+        let derived = (&mut self.counts, &mut self.timers);
+        let device = self.devices.get_mut(client_id);
         if let Some(edit) = update_device(derived, definitions, (client_id, device), connection, cause, cx) {
             self.edit(client_id, edit);
         }
@@ -77,7 +78,8 @@ impl Members {
         cx: &mut Context<'_>,
     ) -> Option<&'a ClientId> {
         let mut known = self.devices.range_mut::<ClientId, _>(clients.first()?.0..).peekable();
-        let (mut edits, mut last) = (Vec::new(), None);
+        let mut edits = Vec::new();
+        let mut last = None;
         for &(client_id, connection) in clients {
             while known.next_if(|(id, _)| *id < client_id).is_some() {}
             let device = known.next_if(|(id, _)| *id == client_id).map(|(_, device)| device);
@@ -160,7 +162,8 @@ fn update_device(
     device.is_retired = (device.is_retired || cause == Cause::Retired) && state != DeviceState::Online && is_tracked;
     device.fleets.slots().for_each(|slot| counts.entry(slot).or_default().adjust(device.state, -1));
     device.fleets = if device.is_retired { FleetSet::default() } else { selected };
-    (device.state, device.since) = (state, since);
+    device.state = state;
+    device.since = since;
     device.fleets.slots().for_each(|slot| counts.entry(slot).or_default().adjust(state, 1));
 
     let mut symptoms = device.symptoms.take().map(|boxed| *boxed).unwrap_or_default();
@@ -263,7 +266,8 @@ fn trim_disconnects(times: &mut Vec<ClusterTime>, rules: &Rules, fleets: FleetSe
     if times.is_empty() {
         return;
     }
-    let (mut count_max, mut window_ms) = (0_usize, 0_u64);
+    let mut count_max = 0_usize;
+    let mut window_ms = 0_u64;
     for known in rules.current().filter(|known| fleets.contains(known.slot)) {
         if let AlertCondition::Flapping { count, .. } = known.rule.condition {
             count_max = count_max.max(count as usize);

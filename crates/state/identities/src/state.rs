@@ -126,13 +126,15 @@ impl IdentityState {
 
     #[must_use]
     pub fn page(&self, query: &IdentityPageQuery) -> IdentityPage {
-        let (prefix, after) = (query.prefix.as_str(), query.after.as_str());
+        let prefix = query.prefix.as_str();
+        let after = query.after.as_str();
         let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
         let following = self.by_client.range::<str, _>((start, Bound::Unbounded));
         let mut matching = following
             .take_while(|(client_id, _)| client_id.as_str().starts_with(prefix))
             .skip(usize::try_from(query.skip).unwrap_or(usize::MAX));
-        let (mut identities, mut bytes) = (Vec::new(), 0);
+        let mut identities = Vec::new();
+        let mut bytes = 0;
         while identities.len() < query.limit as usize
             && bytes < PAGE_BYTES_MAX
             && let Some((client_id, identity)) = matching.next()

@@ -216,7 +216,8 @@ impl From<&Subscription> for rollcall_types::Subscription {
     fn from(stored: &Subscription) -> Self {
         let Subscription { qos, no_local, retain_as_published, subscription_id, .. } = *stored;
         let (filter, condition) = split_condition(stored.unmarked_filter());
-        let (filter, condition) = (filter.to_owned(), condition.map(Arc::from));
+        let filter = filter.to_owned();
+        let condition = condition.map(Arc::from);
         Self { filter, qos, no_local, retain_as_published, subscription_id, condition }
     }
 }

@@ -164,7 +164,8 @@ fn session_view(inbox: &Inbox, now: ClusterTime) -> Option<SessionView> {
 }
 
 fn page<T>(rows: impl Iterator<Item = T>, max: u32, bytes_of: fn(&T) -> usize) -> Vec<T> {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for row in rows.take(max as usize) {
         bytes += bytes_of(&row);
         page.push(row);

@@ -68,7 +68,9 @@ mod tests {
 
     #[test]
     fn a_shared_will_is_stored_under_the_placeholder_client() {
-        let (mut ids, client_id, filter) = (QueuedIds::default(), ClientId::new("c").unwrap(), Arc::from("f"));
+        let mut ids = QueuedIds::default();
+        let client_id = ClientId::new("c").unwrap();
+        let filter = Arc::from("f");
         ids.record_import(1, &client_id, Some(&filter));
         ids.record_will(2, &client_id, Some(&filter));
         assert!(ids.client_has(1, &client_id, Some(&filter)) && !ids.any_member_has(1, &filter));

@@ -142,7 +142,8 @@ impl InboxState {
     /// because the changes of one entry are never split.
     #[must_use]
     pub fn route_changes(&self, after: LogIndex, max: usize) -> Option<RouteChanges> {
-        let (mut through, mut routes) = (after, Vec::new());
+        let mut through = after;
+        let mut routes = Vec::new();
         for (index, route) in self.routing.route_window.after(after)? {
             if *index != through && routes.len() >= max.max(1) {
                 return Some(RouteChanges { through, routes });
@@ -252,8 +253,10 @@ impl InboxState {
     #[must_use]
     pub fn overflows(&self, max: usize) -> Vec<Overflow> {
         let overflow = |slot: &Slot| {
-            let (inbox, dropped) = (self.stored.inboxes.get(*slot)?, self.stored.drops.get(slot)?.count);
-            let (client_id, username) = (inbox.client_id.clone(), inbox.login.username().into());
+            let inbox = self.stored.inboxes.get(*slot)?;
+            let dropped = self.stored.drops.get(slot)?.count;
+            let client_id = inbox.client_id.clone();
+            let username = inbox.login.username().into();
             Some(Overflow { client_id, username, epoch: inbox.epoch, dropped })
         };
         self.queues.drops_to_report.iter().take(max).filter_map(overflow).collect()

@@ -224,7 +224,8 @@ impl Routing {
     /// it must apply all of them. A caller that passes no subscription waits for all changes.
     fn required_routes_index(&self, stored: &Snapshot, slot: Slot, subscriptions: &[Subscription]) -> Option<LogIndex> {
         let announcements = stored.announcements.as_ref().filter(|_| !subscriptions.is_empty())?;
-        let (client_id, patterns) = (&stored.inboxes.get(slot)?.client_id, &self.filters.patterns);
+        let client_id = &stored.inboxes.get(slot)?.client_id;
+        let patterns = &self.filters.patterns;
         let mut required = LogIndex(0);
         for subscription in subscriptions {
             let filter = subscription.unmarked_filter();

@@ -77,7 +77,8 @@ impl AppliedSequences {
         if stream.contains(record.number) {
             return false;
         }
-        (stream.used_at, stream.removed_before) = (index, stream.removed_before.max(record.removed_before));
+        stream.used_at = index;
+        stream.removed_before = stream.removed_before.max(record.removed_before);
         stream.young.remove_blocks_before(stream.removed_before);
         stream.old.remove_blocks_before(stream.removed_before);
         if stream.young.0.len() >= GENERATION_BLOCKS_MAX {
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn an_eviction_never_hides_a_waiting_record() {
-        let (mut applied, count) = (AppliedSequences::default(), GENERATION_BLOCKS_MAX as u64 * 2 + 1);
+        let mut applied = AppliedSequences::default();
+        let count = GENERATION_BLOCKS_MAX as u64 * 2 + 1;
         assert!((1..=count).all(|block| insert(&mut applied, block * BLOCK_BITS, 0)));
         assert_eq!(block_count(&applied), GENERATION_BLOCKS_MAX + 1);
         assert_eq!(

@@ -265,7 +265,8 @@ impl InboxState {
 
     #[inline]
     pub(crate) fn budget(&self) -> Budget<'_> {
-        let (filters, needed) = (&self.routing.filters, &self.queues.needed);
+        let filters = &self.routing.filters;
+        let needed = &self.queues.needed;
         Budget { stored: &self.stored, clients: &self.clients, filters, needed }
     }
 }

@@ -86,7 +86,8 @@ impl WillIndex {
         let all = (client_id.clone(), FeedPosition::default())..=(client_id.clone(), feed.last.unwrap_or_default());
         let newest_first =
             self.by_client.range(all).rev().filter_map(|(_, position)| will_at(feed, *position, claimed_at));
-        let (mut wills, mut topic_bytes) = (Vec::<PreviousWill>::new(), 0);
+        let mut wills = Vec::<PreviousWill>::new();
+        let mut topic_bytes = 0;
         for (scanned, will) in newest_first.enumerate() {
             if scanned == WILLS_SCANNED_MAX {
                 return (wills, will.is_recent.then_some(will.position));

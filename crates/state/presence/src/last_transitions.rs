@@ -47,7 +47,8 @@ impl Clients<'_> {
         &self,
         mut selected: impl Iterator<Item = (&'a ClientId, Option<&'a Record>)>,
     ) -> LastTransitions {
-        let (mut clients, mut bytes) = (Vec::new(), 0);
+        let mut clients = Vec::new();
+        let mut bytes = 0;
         while clients.len() < LAST_TRANSITIONS_MAX
             && bytes < BYTES_MAX
             && let Some((client_id, record)) = selected.next()

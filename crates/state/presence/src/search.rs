@@ -84,7 +84,8 @@ impl Clients<'_> {
     ) -> (Matches<FoundClient>, Option<ClientId>) {
         let prefix = search.filter.prefix.as_str();
         let start = after.map_or(Bound::Included(prefix), |after| Bound::Excluded(after.as_str()));
-        let (mut scan, mut resume) = (Scan::new(window), None);
+        let mut scan = Scan::new(window);
+        let mut resume = None;
         for (client_id, record) in self.records.range(start).take_while(|(id, _)| id.as_str().starts_with(prefix)) {
             scan.count_read(client_id.as_str().len() + record.username().len());
             if search.accepts(client_id.as_str(), record, self.real_time) {

@@ -105,7 +105,8 @@ impl TakeoverWills {
             && self.publishers.contains(&claim.owner)
             && self.kept_of(&entry.client_id).count() < UNCONFIRMED_WILLS_MAX
         {
-            let (will, due) = (Box::new(will.clone()), claim.at.plus_ms(WILL_CONFIRM_TIMEOUT_MS));
+            let will = Box::new(will.clone());
+            let due = claim.at.plus_ms(WILL_CONFIRM_TIMEOUT_MS);
             let kept = KeptWill { will, owner: entry.owner, publisher: claim.owner, claim: claim.epoch, due };
             self.kept.insert((entry.client_id.clone(), entry.epoch), kept);
             self.by_due.insert((due, entry.epoch), entry.client_id.clone());
@@ -128,7 +129,8 @@ impl TakeoverWills {
     /// Moves one unconfirmed will to the feed. Returns false if none is due.
     pub(crate) fn reissue_next(&mut self, timeline: &mut Timeline, has_record: impl Fn(&str) -> bool) -> bool {
         let Some(((client_id, epoch), kept)) = self.take_due(timeline.time) else { return false };
-        let (topic, qos) = (kept.will.message.topic.clone(), kept.will.message.qos);
+        let topic = kept.will.message.topic.clone();
+        let qos = kept.will.message.qos;
         timeline.record(&client_id, (epoch, kept.owner), Transition::WillReissued(kept.will), None);
         if let Some(position) = timeline.feed.last
             && has_record(client_id.as_str())

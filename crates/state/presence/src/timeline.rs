@@ -68,14 +68,16 @@ impl Timeline {
     ) {
         if let (Some(observed), Some(details)) = (&mut self.observed, facts) {
             let ended = if let Transition::Disconnected(reason) = transition { Some(reason) } else { None };
-            let (client_id, details) = (client_id.clone(), details.clone());
+            let client_id = client_id.clone();
+            let details = details.clone();
             observed.push(ObservedTransition { client_id, epoch, owner, details, ended });
         }
         self.feed.push(self.applied, self.time, client_id.clone(), (epoch, owner), transition, facts.cloned());
     }
 
     pub(crate) fn record_alert(&mut self, client_id: &ClientId, content: Box<[u8]>) {
-        let (now, feed) = (self.time, &mut self.feed);
+        let now = self.time;
+        let feed = &mut self.feed;
         let evicted = feed.newest_evicted_by_limit(feed.entries_max.saturating_sub(1));
         if evicted.is_some_and(|at| now.since(at) <= PROTECTED_MS) && feed.entries_max < ENLARGED_ENTRIES_MAX {
             feed.entries_max += 1;

@@ -223,7 +223,8 @@ impl GrantTable {
         if self.free() < self.node_count() {
             return self.scarce_share(node);
         }
-        let (count, floor) = (self.node_count(), self.min_grant());
+        let count = self.node_count();
+        let floor = self.min_grant();
         let need = |grant: &Grant| grant.extra_demand().max(floor);
         let mut needs: Vec<(u32, NodeId)> = self.nodes.iter().map(|(node, grant)| (need(grant), *node)).collect();
         let sum: u64 = needs.iter().map(|(need, _)| u64::from(*need)).sum();
@@ -232,7 +233,8 @@ impl GrantTable {
             return own.saturating_add(u32::try_from(spare / u64::from(count)).unwrap_or(u32::MAX));
         }
         needs.sort_unstable();
-        let (mut left, mut still) = (self.free(), count);
+        let mut left = self.free();
+        let mut still = count;
         for (need, other) in needs {
             let part = need.min(left / still.max(1));
             if other == node {

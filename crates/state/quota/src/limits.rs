@@ -200,7 +200,8 @@ impl Limits {
         ensure_at_most("topic_bytes_max", self.topic_bytes_max, STRING_BYTES_MAX)?;
         ensure_at_most("client_id_bytes_max", self.client_id_bytes_max, STRING_BYTES_MAX)?;
         if self.packet_bytes_max > 0 && self.payload_bytes_max > self.packet_bytes_max {
-            let (payload, packet) = (self.payload_bytes_max, self.packet_bytes_max);
+            let payload = self.payload_bytes_max;
+            let packet = self.packet_bytes_max;
             return Err(LimitsError::PayloadAbovePacket { payload, packet });
         }
         Ok(())

@@ -49,7 +49,8 @@ impl RetainedState {
         let levels: Vec<&str> = selection.filter.split('/').collect();
         let prefix = key_of(selection.prefix);
         let mut keys = self.topics.iter_from(from.map_or("", |cursor| cursor.0.as_str()).max(&*prefix));
-        let (mut bytes, mut scanned) = (0, 0);
+        let mut bytes = 0;
+        let mut scanned = 0;
         while let Some(kept) = keys.next().filter(|kept| kept.key_bytes().starts_with(prefix.as_bytes())) {
             let key = kept.key();
             let is_full = limits.messages > 0 && (listing.messages.len() >= limits.messages || bytes >= limits.bytes);

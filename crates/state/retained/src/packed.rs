@@ -65,7 +65,8 @@ impl PackedMessage {
     }
 
     pub(crate) fn unpack(&self) -> StoredMessage {
-        let (payload, properties) = (self.payload().to_vec(), self.properties_with_origin());
+        let payload = self.payload().to_vec();
+        let properties = self.properties_with_origin();
         StoredMessage { payload, qos: self.qos, properties, expires_at: self.expires_at() }
     }
 
@@ -152,7 +153,8 @@ mod tests {
 
     #[test]
     fn packing_changes_neither_the_message_nor_its_counted_size() {
-        let (origin, long) = (("\0by", "1 ü"), "x".repeat(70_000));
+        let origin = ("\0by", "1 ü");
+        let long = "x".repeat(70_000);
         for (user, user_bytes) in [
             (vec![], 0),
             (vec![origin], 0),

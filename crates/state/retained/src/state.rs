@@ -91,7 +91,8 @@ impl RetainedState {
     fn apply_batch(&mut self, at: ClusterTime, limits: RetainedLimits, batch: RetainedBatch) -> Vec<RetainedOutcome> {
         let RetainedBatch { source, number, operations } = batch;
         if let Some(last) = self.last_batches.get(&source.node) {
-            let (this, present) = ((source.incarnation, number), (last.incarnation, last.number));
+            let this = (source.incarnation, number);
+            let present = (last.incarnation, last.number);
             if this == present {
                 return last.outcomes.clone();
             }

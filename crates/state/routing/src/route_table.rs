@@ -116,7 +116,8 @@ impl Shape {
 
     /// Hashes the levels of a filter or topic that are literal in this shape. Returns `None` if it has too few levels.
     fn fingerprint(self, text: &str) -> Option<Fingerprint> {
-        let (mut hash, mut levels) = (Sha256::new(), text.split('/'));
+        let mut hash = Sha256::new();
+        let mut levels = text.split('/');
         for position in 0..self.levels {
             let level = levels.next()?;
             if self.wildcards >> position & 1 == 0 {
@@ -163,7 +164,8 @@ mod tests {
             changes in vec((0..3_u8, option::weighted(0.95, filter()), option::weighted(0.7, any::<bool>())), 1..80),
             topics in vec(levels(&["a", "ab", "b", "", "$s"], 1..5), 30),
         ) {
-            let (mut table, mut model) = (full_trie(), BTreeMap::new());
+            let mut table = full_trie();
+            let mut model = BTreeMap::new();
             for (key, filter, value) in changes {
                 let Some(filter) = filter else {
                     table.remove_all(key);
@@ -190,7 +192,8 @@ mod tests {
 
     #[test]
     fn the_filters_of_a_fleet_do_not_grow_the_trie() {
-        let (mut table, deep) = (full_trie(), "a/".repeat(70) + "+");
+        let mut table = full_trie();
+        let deep = "a/".repeat(70) + "+";
         for device in 0..5000 {
             table.set(1, &format!("cmd/{device}/#"), Some(true));
         }

@@ -207,7 +207,8 @@ impl OwnRoutes {
                 std::mem::replace(&mut route.members, members)
             }
         };
-        let (announced, now) = (announced_members(filter, before), announced_members(filter, members));
+        let announced = announced_members(filter, before);
+        let now = announced_members(filter, members);
         if announced == now {
             return None;
         }

@@ -89,7 +89,8 @@ impl<M: Ord + Clone> Group<M> {
             self.members.remove(&member);
         } else {
             let member = self.members.entry(member).or_default();
-            (member.weight, member.offline) = (weight, away);
+            member.weight = weight;
+            member.offline = away;
         }
     }
 

@@ -47,7 +47,8 @@ impl Api {
 
     /// Sends an idempotent request, and retries temporary failures. Deleting what does not exist succeeds.
     pub(crate) async fn call(&mut self, method: &str, path: &str, body: &str) -> Result<Value, Failure> {
-        let (deadline, mut attempts) = (Instant::now() + RETRY_TIMEOUT, 0);
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        let mut attempts = 0;
         loop {
             attempts += 1;
             let (reason, is_temporary) = match self.exchange(method, path, body).await {
@@ -63,7 +64,8 @@ impl Api {
                 Err(error) => (error.to_string(), self.has_responded || attempts < self.nodes.len()),
             };
             if !is_temporary || Instant::now() >= deadline {
-                let (option, node) = (self.option, &self.nodes[0].0.authority);
+                let option = self.option;
+                let node = &self.nodes[0].0.authority;
                 let scheme = if self.nodes[0].0.is_tls { "https" } else { "http" };
                 return Err(Failure::new(format!("{method} {path} at {option} {scheme}://{node} failed: {reason}")));
             }

@@ -122,13 +122,15 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
         }),
     });
     let pids = &arguments.measured.server_pid;
-    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of_processes(pids)?);
+    let own_before = Usage::own_cpu_us();
+    let servers_before = Usage::of_processes(pids)?;
     let (leave, left) = watch::channel(false);
     let mut tasks = JoinSet::new();
     let bar = progress::bar(count, "connects");
     open_all(arguments, &shared, &left, &mut tasks, &bar).await?;
     bar.finish_and_clear();
-    let (own, ramp) = (Usage::own_cpu_us() - own_before, Usage::of_processes(pids)? - servers_before);
+    let own = Usage::own_cpu_us() - own_before;
+    let ramp = Usage::of_processes(pids)? - servers_before;
     wait_for_hold_period(arguments.hold_s, &shared).await;
     let held = Usage::of_processes(pids)? - servers_before;
     let lost_while_held = shared.tally().lost;

@@ -141,7 +141,8 @@ mod tests {
     fn written(url: &str, wanted: RequestSpec<'_>) -> String {
         let ids = IdSpace::new(&IdArguments { id_prefix: "a/".to_owned(), id_digits: 3, id_start: 1 }, 10);
         let template = RequestTemplate::new(&HttpUrl::parse(url).unwrap(), wanted).unwrap();
-        let (mut request, mut scratch) = (b"old".to_vec(), b"old".to_vec());
+        let mut request = b"old".to_vec();
+        let mut scratch = b"old".to_vec();
         template.render(&ids, 4, &mut request, &mut scratch);
         String::from_utf8(request).unwrap()
     }
@@ -181,7 +182,8 @@ mod tests {
         let ids = IdSpace::new(&IdArguments { id_prefix: "a\"".to_owned(), id_digits: 3, id_start: 1 }, 10);
         let url = HttpUrl::parse("http://h").unwrap();
         let template = RequestTemplate::batch(&url, 3, Some("Basic eDp5")).unwrap();
-        let (mut request, mut scratch) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut scratch = Vec::new();
         template.render(&ids, 8, &mut request, &mut scratch);
         assert_eq!(
             String::from_utf8(request).unwrap(),

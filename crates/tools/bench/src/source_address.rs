@@ -15,7 +15,8 @@ pub(crate) fn loopback_source(number: u64, target: IpAddr) -> Option<IpAddr> {
         return None;
     }
     let address = number / CONNECTIONS_PER_ADDRESS % ADDRESS_COUNT;
-    let (third, fourth) = ((address / 250) as u8, (address % 250) as u8 + 1);
+    let third = (address / 250) as u8;
+    let fourth = (address % 250) as u8 + 1;
     Some(Ipv4Addr::new(127, 1, third, fourth).into())
 }
 

@@ -144,9 +144,11 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
     }
     let pids = &arguments.measured.server_pid;
     sleep_until(warm_up_end.into()).await;
-    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of_processes(pids)?);
+    let own_before = Usage::own_cpu_us();
+    let servers_before = Usage::of_processes(pids)?;
     show_progress(&shared, arguments.duration_s).await;
-    let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of_processes(pids)? - servers_before);
+    let own = Usage::own_cpu_us() - own_before;
+    let servers = Usage::of_processes(pids)? - servers_before;
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
@@ -213,7 +215,8 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
     let mut random = SmallRng::seed_from_u64(seed);
     let mut connection: Option<HttpConnection> = None;
     let mut connected_before = false;
-    let (mut request, mut scratch) = (Vec::with_capacity(512), Vec::new());
+    let mut request = Vec::with_capacity(512);
+    let mut scratch = Vec::new();
     let mut now = Instant::now();
     loop {
         let mut due = now;

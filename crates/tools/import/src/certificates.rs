@@ -21,7 +21,8 @@ pub fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<Vec<C
     let no_header = || format!("{}: found no header with the column certificate_file", list.whole());
     let mut table = Table::find(&list.text, FILE_COLUMNS).ok_or_else(no_header)?;
     let file = column(&table, FILE_COLUMNS).ok_or_else(no_header)?;
-    let (client_id, state) = (column(&table, &["clientid", "deviceid"]), column(&table, &["state", "status"]));
+    let client_id = column(&table, &["clientid", "deviceid"]);
+    let state = column(&table, &["state", "status"]);
     table.key_column = client_id;
     report_unused_columns(&table, &[Some(file), client_id, state], &list, report);
     let mut certificates = Vec::new();
@@ -77,7 +78,8 @@ mod tests {
     fn rows_become_registrations_and_an_unknown_state_is_not_activated() {
         let pem = "-----BEGIN CERTIFICATE-----\nMAMCAQE=\n-----END CERTIFICATE-----\n";
         let list = "Certificate file;Client ID;State\na.pem;car;revoked\na.pem;;lost\nb.pem;;\n";
-        let (files, mut report) = (MemoryFiles(&[("d/list.csv", list), ("d/a.pem", pem)]), Report::default());
+        let files = MemoryFiles(&[("d/list.csv", list), ("d/a.pem", pem)]);
+        let mut report = Report::default();
         let certificates = read(&files, Path::new("d/list.csv"), &mut report).unwrap();
         let bodies: Vec<_> = certificates.into_iter().map(|certificate| json!(certificate.body)).collect();
         assert_eq!(bodies, [json!({"certificate": pem, "client_id": "car", "state": "REVOKED"})]);

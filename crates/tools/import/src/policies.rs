@@ -46,7 +46,8 @@ fn is_valid_resource(resource: &str) -> bool {
 
 /// Converts one topic level, or returns `None` if it has text that a policy would not match literally.
 fn convert_level(level: &str, variables: Variables) -> Option<String> {
-    let (mut converted, mut rest) = (String::new(), level);
+    let mut converted = String::new();
+    let mut rest = level;
     while let Some(first) = rest.chars().next() {
         if let Some((placeholder, variable)) = variables.iter().find(|(placeholder, _)| rest.starts_with(placeholder)) {
             converted.push_str(variable);
@@ -80,7 +81,8 @@ pub(crate) fn resource(
         return None;
     }
     let levels: Vec<String> = filter.split('/').map_while(|level| convert_level(level, variables)).collect();
-    let (converted, is_complete) = (levels.join("/"), levels.len() == filter.split('/').count());
+    let converted = levels.join("/");
+    let is_complete = levels.len() == filter.split('/').count();
     if is_complete && is_valid_resource(&converted) {
         return Some(converted);
     }

@@ -118,7 +118,9 @@ pub(crate) fn rows(
     report: &mut Report,
 ) -> Result<Vec<(Location, Vec<String>)>, String> {
     let keys = |cells: &[String]| Vec::from_iter(cells.iter().map(|cell| column_key(cell)));
-    let (header, mut rows, mut reported) = (keys(&table.header), Vec::new(), HashSet::new());
+    let header = keys(&table.header);
+    let mut rows = Vec::new();
+    let mut reported = HashSet::new();
     for row in table.rows() {
         let (line, cells) = row.map_err(|why| format!("{}: {why}", file.whole()))?;
         let mut names = keys(&cells);
@@ -166,11 +168,13 @@ fn is_header(keys: &[String], header: &[String], name_column: Option<usize>) -> 
 
 /// Plans the import of a CSV file with the columns `username`, and `password` or `password_hash`.
 pub fn plan(files: &dyn Files, path: &Path) -> Result<Plan, String> {
-    let (file, mut report) = (TextFile::read(files, path)?, Report::default());
+    let file = TextFile::read(files, path)?;
+    let mut report = Report::default();
     let no_header =
         || format!("{}: found no header with the columns username, and password or password_hash", file.whole());
     let mut table = Table::find(&file.text, NAME_COLUMNS).ok_or_else(no_header)?;
-    let (password, hash) = (column(&table, &["password"]), column(&table, &["passwordhash", "hash"]));
+    let password = column(&table, &["password"]);
+    let hash = column(&table, &["passwordhash", "hash"]);
     table.exact_column = password;
     let name = column(&table, NAME_COLUMNS).filter(|_| password.or(hash).is_some()).ok_or_else(no_header)?;
     if column(&table, &["salt"]).is_some() {

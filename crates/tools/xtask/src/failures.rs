@@ -63,7 +63,8 @@ mod tests {
              note: run with `RUST_BACKTRACE=full`\n\n---- b stdout ----\nother\n\nfailures:\n    a\n    b\n",
             "step\n".repeat(100)
         );
-        let (mut failures, mut summary) = (Failures::default(), Vec::new());
+        let mut failures = Failures::default();
+        let mut summary = Vec::new();
         output.lines().for_each(|line| failures.record_line(line));
         failures.write_summary(&mut summary).unwrap();
         let steps = "    step\n".repeat(LINES_MAX - 1);

@@ -412,7 +412,8 @@ fn run_test_binary(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> 
     }
     let mut command = std::process::Command::new(program);
     command.args(arguments);
-    let (mut out, mut complaints) = (std::io::stdout(), std::io::stderr());
+    let mut out = std::io::stdout();
+    let mut complaints = std::io::stderr();
     match watchdog::run(command, std::time::Duration::from_secs(seconds), timings, &mut out, &mut complaints) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {

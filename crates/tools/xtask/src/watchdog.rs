@@ -64,8 +64,8 @@ pub(crate) fn run(
     }
     thread::spawn(move || sender.send(ChildEvent::Exited(child.wait().ok().and_then(|status| status.code()))));
 
-    let (mut tests, mut ended) =
-        (TestTracker { timings: timings.then(Timings::start), ..TestTracker::default() }, None);
+    let mut tests = TestTracker { timings: timings.then(Timings::start), ..TestTracker::default() };
+    let mut ended = None;
     loop {
         match news.recv_timeout(if ended.is_some() { FINAL_OUTPUT_TIMEOUT } else { silent_at_most }) {
             Ok(ChildEvent::Output(bytes)) => {
@@ -192,12 +192,14 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("xtask-hangs-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
         let this = "watchdog::tests::a_hung_test_is_killed_and_reported_with_its_node_logs";
-        let (mut out, mut complaints) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut complaints = Vec::new();
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", this, "--test-threads=1"]).env(HANGS, &folder);
         let code = run(command, Duration::from_secs(1), false, &mut out, &mut complaints).unwrap();
         std::fs::remove_dir_all(&folder).unwrap();
-        let (out, complaints) = (String::from_utf8(out).unwrap(), String::from_utf8(complaints).unwrap());
+        let out = String::from_utf8(out).unwrap();
+        let complaints = String::from_utf8(complaints).unwrap();
         assert!(out.contains("running 1 test"), "{out}");
         assert_eq!(code, FAILURE_EXIT_CODE);
         assert!(complaints.contains(&format!("HUNG TESTS: {this}")), "{complaints}");
@@ -208,7 +210,8 @@ mod tests {
     fn a_finished_program_returns_its_exit_code_and_output() {
         let mut command = Command::new("sh");
         command.args(["-c", "echo all is well; exit 101"]);
-        let (mut out, mut complaints) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut complaints = Vec::new();
         assert_eq!(run(command, Duration::from_secs(60), false, &mut out, &mut complaints).unwrap(), 101);
         assert_eq!((out.as_slice(), complaints.len()), (&b"all is well\n"[..], 0));
     }

@@ -13,7 +13,9 @@ pub fn check(operations: &[Operation], faults: &[Fault]) -> Vec<Anomaly> {
     sorted.sort_by_key(|line| line.start_ns);
     let lines = |op: Op| sorted.iter().copied().filter(move |line| line.op == op);
     let published: BTreeMap<Message<'_>, &Operation> = lines(Op::Publish).filter_map(named).collect();
-    let (mut found, mut missing, mut owed) = (sessions_lost(lines(Op::Connect)), unanswered(&published), 0);
+    let mut found = sessions_lost(lines(Op::Connect));
+    let mut missing = unanswered(&published);
+    let mut owed = 0;
     for subscribe in lines(Op::Subscribe).filter(|line| line.outcome == Outcome::Ok) {
         let key = &subscribe.key;
         let mut received: Vec<_> = lines(Op::Receive).filter(|line| line.key == *key).filter_map(arrival).collect();
@@ -27,7 +29,8 @@ pub fn check(operations: &[Operation], faults: &[Fault]) -> Vec<Anomaly> {
         for (message, line) in published.iter().filter(|(_, line)| line.outcome == Outcome::Ok && is_covered(line)) {
             owed += 1;
             if !came.contains(message) {
-                let (qos, at) = (qos_of(line), line.end_ns.unwrap_or_default());
+                let qos = qos_of(line);
+                let at = line.end_ns.unwrap_or_default();
                 let what = format!("{qos} number {} of {}, acknowledged at {at} ns, never came", message.1, message.0);
                 missing.push(anomaly(Invariant::AcknowledgedPublishIsNotLost, "kept_message_lost", key, what));
             }
@@ -49,7 +52,8 @@ fn arrival(line: &Operation) -> Option<Arrival<'_>> {
 
 /// Session Present 0, after an earlier CONNACK.
 fn sessions_lost<'a>(connects: impl Iterator<Item = &'a Operation>) -> Vec<Anomaly> {
-    let (mut begun, mut found) = (BTreeSet::new(), Vec::new());
+    let mut begun = BTreeSet::new();
+    let mut found = Vec::new();
     for line in connects.filter(|line| line.outcome == Outcome::Ok) {
         if !begun.insert(&line.key) && line.session_present != Some(true) {
             let what = format!("{} had no session for the CONNECT of {} ns", line.node, line.start_ns);

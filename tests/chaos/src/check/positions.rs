@@ -111,7 +111,8 @@ fn order_of_log(key: &str, answers: &[Answer<'_>]) -> Option<Anomaly> {
         answers.iter().filter_map(|a| Some((a.line.partition?, a.line.index?, *a))).collect();
     sorted.sort_by_key(|(partition, index, answer)| (*partition, *index, answer.line.epoch, !answer.online));
     for pair in sorted.windows(2) {
-        let ((partition, at, first), (other, after, second)) = (&pair[0], &pair[1]);
+        let (partition, at, first) = &pair[0];
+        let (other, after, second) = &pair[1];
         if partition != other {
             let what = format!("answered from two partitions, {partition} and {other}");
             return Some(anomaly(Invariant::OneOwnerPerClient, "two_partitions", key, what));

@@ -110,7 +110,8 @@ fn shared(qos: u8) -> History {
     for (member, node) in [("m", "n2"), ("o", "n3")] {
         history.connect(member, node, 1, 2_000, 2_100);
         let line = history.add(Op::Subscribe, member, node, 2_200, Some(2_300));
-        (line.connection, line.group) = (Some(1), Some("g".to_owned()));
+        line.connection = Some(1);
+        line.group = Some("g".to_owned());
     }
     for number in 1..=4 {
         let at = 3_000 + 100 * number;
@@ -226,7 +227,8 @@ fn duplicates_and_order_are_checked_across_connections_of_a_session() {
     let late = kept(1).without(|line| is_arrival(line, 2));
     for (mut history, qos, check) in [(kept(2), 2, "message_doubled"), (late, 1, "message_overtaken")] {
         let line = history.message(Op::Receive, "l", 2, qos, 20_150, Some(20_150));
-        (line.persistent, line.connection) = (true, Some(2));
+        line.persistent = true;
+        line.connection = Some(2);
         assert_rejected_only(&history, check);
     }
 }
@@ -282,6 +284,7 @@ fn a_message_that_waits_for_the_fault_to_heal_is_rejected() {
     let mut history = probed(kept(1));
     assert_eq!(rejections_with(&history, &contained()), [""; 0]);
     let last = history.0.iter_mut().find(|line| is_arrival(line, 4)).unwrap();
-    (last.start_ns, last.end_ns) = (51_000, Some(51_000));
+    last.start_ns = 51_000;
+    last.end_ns = Some(51_000);
     assert_eq!(rejections_with(&history, &contained()), ["withheld_during_fault"]);
 }

@@ -62,7 +62,10 @@ impl History {
     /// An answer of partition 1: at, online, epoch, index.
     fn status(&mut self, key: &str, node: &str, at: u64, online: bool, epoch: Option<u64>, index: u64) {
         let line = self.add(Op::Status, key, node, at, Some(at + 10));
-        (line.online, line.epoch, line.partition, line.index) = (Some(online), epoch, Some(1), Some(index));
+        line.online = Some(online);
+        line.epoch = epoch;
+        line.partition = Some(1);
+        line.index = Some(index);
     }
 
     fn message(&mut self, op: Op, key: &str, number: u64, qos: u8, start: u64, end: Option<u64>) -> &mut Operation {

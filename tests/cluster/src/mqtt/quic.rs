@@ -72,7 +72,8 @@ impl QuicLink {
 impl Drop for QuicLink {
     fn drop(&mut self) {
         drop(self.send.finish());
-        let (acknowledged, connection) = (self.send.stopped(), self.connection.clone());
+        let acknowledged = self.send.stopped();
+        let connection = self.connection.clone();
         RUNTIME.spawn(async move {
             drop(timeout(LINGER_TIMEOUT, acknowledged).await);
             connection.close(VarInt::default(), &[]);

@@ -59,7 +59,8 @@ pub fn client_config(authority: &str, identity: Option<&Identity>) -> Result<Cli
         Some(identity) => {
             let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(identity.certificate.as_bytes()).collect();
             let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes());
-            let (chain, key) = (chain.map_err(|error| error.to_string())?, key.map_err(|error| error.to_string())?);
+            let chain = chain.map_err(|error| error.to_string())?;
+            let key = key.map_err(|error| error.to_string())?;
             // Unchecked, so that a scenario can present a version 1 certificate or the wrong key.
             let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|error| error.to_string())?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))))

@@ -28,7 +28,8 @@ fn wait_for_format_7(cluster: &Cluster) {
 #[test]
 fn anonymous_clients_get_only_what_their_own_policies_allow() {
     let on = &[("ROLLCALL_AUTH__ANONYMOUS", "true"), ("ROLLCALL_AUTH__ANONYMOUS_OUTSIDE_LOOPBACK", "true")];
-    let (cluster, guest) = (cluster(on), Connect::new(Version::V5, "guest"));
+    let cluster = cluster(on);
+    let guest = Connect::new(Version::V5, "guest");
     assert!(std::fs::read_to_string(cluster.nodes[0].log()).unwrap().contains("anonymous_outside_loopback is set"));
     let refused = Connection::connect(cluster.nodes[1].addresses.mqtt, &guest).err();
     assert_eq!(refused, Some(Refused::Code(NOT_AUTHORIZED)));

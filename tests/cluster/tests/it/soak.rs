@@ -61,8 +61,12 @@ impl Run {
 
     /// Each number to every topic, and at the end the last word. Gives how many numbers.
     fn publish(&self, mut connection: Connection) -> u64 {
-        let (began, mut moved) = (Instant::now(), Instant::now());
-        let (mut waiting, mut id, mut number, mut ended) = (BTreeSet::new(), 0_u16, 0_u64, false);
+        let began = Instant::now();
+        let mut moved = Instant::now();
+        let mut waiting = BTreeSet::new();
+        let mut id = 0_u16;
+        let mut number = 0_u64;
+        let mut ended = false;
         while !ended || !waiting.is_empty() {
             let due = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX) * self.rate / 1_000;
             let may = number * (TOPICS as u64) <= due && number < self.slowest() + AHEAD_MAX;
@@ -74,7 +78,8 @@ impl Run {
                     connection.send_publish(&topic(place), payload.as_bytes(), 1, id).unwrap();
                     assert!(waiting.insert(id), "{id} is under way since 65 535 messages");
                 }
-                (ended, number) = (is_last, number + u64::from(!is_last));
+                ended = is_last;
+                number = number + u64::from(!is_last);
                 continue;
             }
             match connection.next(Duration::from_millis(1)) {
@@ -119,9 +124,11 @@ impl Run {
 
     /// Retained messages, and numbers for the shared subscription; each is acknowledged before the next.
     fn publish_beside(&self, mut connection: Connection) -> (u64, BTreeMap<String, String>) {
-        let (mut number, mut kept) = (0, BTreeMap::new());
+        let mut number = 0;
+        let mut kept = BTreeMap::new();
         while !self.is_over() {
-            let (topic, text) = (format!("soak/kept/{}", number % KEPT_TOPICS), number.to_string());
+            let topic = format!("soak/kept/{}", number % KEPT_TOPICS);
+            let text = number.to_string();
             let code = connection.publish_acknowledged(&topic, text.as_bytes(), true);
             assert!(matches!(code, Ok(0 | NO_MATCHING_SUBSCRIBERS)), "{code:?}");
             kept.insert(topic, text.clone());
@@ -184,7 +191,9 @@ fn dropped(cluster: &Cluster, node: usize) -> f64 {
 
 /// Looks at the nodes until the run is over; memory of each at each look, with its time.
 fn watch(cluster: &Cluster, run: &Run) -> Vec<(Duration, Vec<u64>)> {
-    let (began, mut looks, mut before) = (Instant::now(), Vec::new(), (0, Duration::ZERO));
+    let began = Instant::now();
+    let mut looks = Vec::new();
+    let mut before = (0, Duration::ZERO);
     println!("   s  messages/s  guests    n1 KiB    n2 KiB    n3 KiB  dropped");
     while !run.is_over() {
         let next = began + Duration::from_secs(LOOKS_EVERY_S * (looks.len() as u64 + 1));
@@ -195,7 +204,8 @@ fn watch(cluster: &Cluster, run: &Run) -> Vec<(Duration, Vec<u64>)> {
             cluster.nodes.iter().map(|node| resident_kib(node.process_id().expect("the node runs"))).collect();
         let dropped: f64 = (0..cluster.nodes.len()).map(|node| dropped(cluster, node)).sum();
         let acknowledged = run.acknowledged.load(SeqCst);
-        let (guests, at) = (run.came_and_went.load(SeqCst), began.elapsed());
+        let guests = run.came_and_went.load(SeqCst);
+        let at = began.elapsed();
         let rate = (acknowledged - before.0) * 1_000 / u64::try_from((at - before.1).as_millis()).unwrap_or(1).max(1);
         before = (acknowledged, at);
         let columns: Vec<String> = memory.iter().map(|kib| format!("{kib:>10}")).collect();

@@ -186,13 +186,19 @@ fn under_churn_and_crashes_all_watchers_see_one_history_that_matches_queries() {
     let http: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
     let mqtt: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
     let spared = (cluster.leader() + 1) % 3;
-    let (progress, finish) = (Progress::default(), OnceLock::new());
+    let progress = Progress::default();
+    let finish = OnceLock::new();
     let places: Vec<subscriber::Place<'_>> =
         (0..3).map(|node| subscriber::Place { node, mqtt: mqtt[node], http: &http }).collect();
     let from = feed::now(&http, 0).unwrap();
     let first: Vec<_> = places.iter().map(|place| subscriber::subscribe(place).unwrap()).collect();
     let began = Instant::now();
-    let (progress, finish, http, mqtt, from, places) = (&progress, &finish, &http, &mqtt, &from, &places);
+    let progress = &progress;
+    let finish = &finish;
+    let http = &http;
+    let mqtt = &mqtt;
+    let from = &from;
+    let places = &places;
     let (stream, records, answers, streams) = thread::scope(|scope| {
         let _stops = StopsThreads::by(|| {
             progress.over.store(true, SeqCst);

@@ -80,7 +80,8 @@ fn take(connection: &mut Connection, count: usize) -> Vec<(String, String)> {
 fn replace(cluster: &mut Cluster, place: usize, program: Option<&Path>, kept: &mut Kept) {
     kept.step += 1;
     let step = kept.step;
-    let (parked, topic) = (format!("parked-{step}"), format!("upgrade/parked/{step}"));
+    let parked = format!("parked-{step}");
+    let topic = format!("upgrade/parked/{step}");
     let others = cluster.others(place);
     let (mut client, _) = travel(cluster, others[0], &parked);
     client.subscribe_at(&topic, 1).unwrap();

@@ -165,7 +165,8 @@ fn answers(world: &World) -> Outcome {
     next(world, &mut client, kind::PUBREC)?;
     client.send(&acknowledge(0x62, 2));
     next(world, &mut client, kind::PUBCOMP)?;
-    let (once, twice) = (subscriber.message()?, subscriber.message()?);
+    let once = subscriber.message()?;
+    let twice = subscriber.message()?;
     subscriber.send(&[acknowledge(0x40, once.id), acknowledge(0x50, twice.id)].concat());
     next(world, &mut subscriber, kind::PUBREL)?;
     subscriber.send(&acknowledge(0x70, twice.id));

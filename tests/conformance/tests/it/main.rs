@@ -64,7 +64,8 @@ fn every_statement_holds_and_every_broken_broker_is_noticed() {
         }
         None => elsewhere(target.as_deref().unwrap_or_default()),
     };
-    let (n1, n2) = (place(0), place(1));
+    let n1 = place(0);
+    let n2 = place(1);
     let one = run::all(&rows, n1, n1);
     let two = run::all(&rows, n1, n2);
     let holds = |statement: &Statement| {

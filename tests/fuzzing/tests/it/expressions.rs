@@ -70,7 +70,8 @@ fn check(input: &[u8], negate: fn(&str) -> String) -> Result<u64, String> {
     let template = Template::parse(&text, Variable::parse);
     if let Ok(template) = &template {
         let value = |variable: &Variable| client.resolve(*variable);
-        let (whole, bytes_max) = (template.render(value), input.len() / 2);
+        let whole = template.render(value);
+        let bytes_max = input.len() / 2;
         let expected = whole.as_deref().map(|whole| &whole[..whole.floor_char_boundary(bytes_max)]);
         if template.render_truncated(bytes_max, value).as_deref() != expected {
             return Err(format!("{text:?} is truncated wrongly"));

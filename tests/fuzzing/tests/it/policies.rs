@@ -56,7 +56,8 @@ fn policy(choices: &mut Choices<'_>, number: usize) -> Option<Policy> {
     let effect = if choices.below(2)? == 0 { Effect::Allow } else { Effect::Deny };
     let actions = (0..choices.below(3)?).map(|_| choices.byte().map(action)).collect::<Option<_>>()?;
     let resources = (0..choices.below(4)?).map(|_| text(choices)).collect::<Option<_>>()?;
-    let (client_id, username) = (maybe(choices)?, maybe(choices)?);
+    let client_id = maybe(choices)?;
+    let username = maybe(choices)?;
     let address = usize::from(choices.below(12)?);
     let ip = ADDRESSES.get(address).map(|text| (*text).to_owned());
     let qos = (0..=choices.below(3)?).map(|_| choices.below(4)).collect::<Option<_>>()?;
@@ -71,7 +72,8 @@ fn check(input: &[u8], decide: Decide) -> Result<u64, String> {
     let policies: Vec<Policy> = (0..wanted).map_while(|number| policy(&mut choices, number)).collect();
     let action = action(choices.byte().unwrap_or(0));
     let client_id = maybe(&mut choices).flatten();
-    let (username, resource) = (text(&mut choices).unwrap_or_default(), text(&mut choices).unwrap_or_default());
+    let username = text(&mut choices).unwrap_or_default();
+    let resource = text(&mut choices).unwrap_or_default();
     // As it is asked: by then a topic is valid.
     let valid = match action {
         Action::Connect => true,

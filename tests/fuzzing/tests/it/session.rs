@@ -62,7 +62,8 @@ fn a_session_that_exceeds_receive_maximum_or_loses_messages_is_detected() {
 
 #[test]
 fn generated_sequences_cover_the_rare_steps() {
-    let (plan, mut seen) = (Plan { seed: 1, effort: Effort::Cases(20_000) }, BTreeSet::new());
+    let plan = Plan { seed: 1, effort: Effort::Cases(20_000) };
+    let mut seen = BTreeSet::new();
     search(target(&examples()), plan, |input| check(input, Broken::Nothing, &mut seen)).unwrap();
     for rare in [
         "DUP",

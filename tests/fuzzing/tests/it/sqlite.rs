@@ -84,7 +84,9 @@ fn like(text: &Sql) -> Sql {
 
 fn conditions() -> Sql {
     let leaf = |literals, column: &str| prop_oneof![2 => one_of(literals), 1 => Just(column.to_owned())].boxed();
-    let (mut number, mut text, mut condition) = (leaf(NUMBERS, "n"), leaf(TEXTS, "t"), leaf(TRUTHS, "b"));
+    let mut number = leaf(NUMBERS, "n");
+    let mut text = leaf(TEXTS, "t");
+    let mut condition = leaf(TRUTHS, "b");
     for _ in 0..DEPTH {
         let truth = fill("({})", &[&condition]);
         let next_condition = prop_oneof![
@@ -109,7 +111,9 @@ fn conditions() -> Sql {
             2 => fill("{}({})", &[&one_of(&["UPPER", "lower"]), &text]),
             1 => selections(&text, &number, &condition),
         ];
-        (number, text, condition) = (next_number.boxed(), next_text.boxed(), next_condition.boxed());
+        number = next_number.boxed();
+        text = next_text.boxed();
+        condition = next_condition.boxed();
     }
     condition
 }

@@ -55,7 +55,8 @@ fn examples() -> Vec<Vec<u8>> {
 fn check(input: &[u8], is_filter: impl Fn(&str) -> bool) -> Result<u64, String> {
     let text = String::from_utf8_lossy(input);
     let (filter, topic) = text.split_once('\n').unwrap_or((&text, "a"));
-    let (as_filter, as_name) = (check_topic_filter(filter), check_topic_name(topic));
+    let as_filter = check_topic_filter(filter);
+    let as_name = check_topic_name(topic);
     if as_filter.is_ok() != is_filter(filter) {
         return Err(format!("{filter:?} as a filter: {as_filter:?}"));
     }

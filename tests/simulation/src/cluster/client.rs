@@ -220,7 +220,8 @@ impl Wire {
             Some(packet_id) => self.acknowledgements.push_back(Packet::PubAck(packet_id)),
             None => {}
         }
-        let (topic, payload) = (delivery.message.topic.clone(), String::from_utf8_lossy(&delivery.message.payload));
+        let topic = delivery.message.topic.clone();
+        let payload = String::from_utf8_lossy(&delivery.message.payload);
         self.received.push(Received {
             topic,
             payload: payload.into_owned(),
@@ -281,7 +282,8 @@ impl Client {
     }
 
     pub fn publish_message(&self, message: Message) -> Ack {
-        let (qos, message) = (message.qos, Arc::new(message));
+        let qos = message.qos;
+        let message = Arc::new(message);
         let packet = |packet_id| {
             Packet::Publish(Publish { message, packet_id, dup: false, topic_alias: None, has_subscription_id: false })
         };
@@ -294,7 +296,8 @@ impl Client {
 
     /// Sends the packet that `build` returns for an unused packet identifier.
     pub fn request(&self, build: impl FnOnce(NonZeroU16) -> Packet) -> Ack {
-        let (session, ack) = (self.0.lock().session.clone(), Ack::default());
+        let session = self.0.lock().session.clone();
+        let ack = Ack::default();
         session.lock().last_packet_id += 1;
         let packet_id = NonZeroU16::new(session.lock().last_packet_id).unwrap();
         let packet = build(packet_id);
@@ -305,7 +308,8 @@ impl Client {
 
     /// Continues the unfinished publishes of the session's previous connection. Returns the payloads that it resends.
     pub fn resend_from(&self, previous: &Client) -> Vec<String> {
-        let (unfinished, mut payloads) = (std::mem::take(&mut previous.0.lock().awaited), Vec::new());
+        let unfinished = std::mem::take(&mut previous.0.lock().awaited);
+        let mut payloads = Vec::new();
         for (packet_id, (mut packet, ack)) in unfinished {
             match &mut packet {
                 Packet::Publish(publish) => {

@@ -54,7 +54,8 @@ impl Devices {
             let mut after = |from, to| now + self.chance.between(from, to);
             (*state, *until) = match std::mem::take(state) {
                 State::Idle if is_due => {
-                    let (until, node) = (after(PATIENCE_MS.0, PATIENCE_MS.1), self.chance.between(1, plan.nodes));
+                    let until = after(PATIENCE_MS.0, PATIENCE_MS.1);
+                    let node = self.chance.between(1, plan.nodes);
                     self.perhaps_kick(world, plan, client_id.clone());
                     (State::Connecting(self.connect(world, node, client_id.clone())), until)
                 }

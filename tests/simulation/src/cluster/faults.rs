@@ -43,7 +43,8 @@ impl Faults {
             return None;
         }
         self.next_at = now + self.chance.between(50, plan.fault_every_ms_max);
-        let (fault, group) = (self.chance.one_of(&plan.faults), self.chance.between(0, plan.partitions.into()));
+        let fault = self.chance.one_of(&plan.faults);
+        let group = self.chance.between(0, plan.partitions.into());
         let group = self.chance.one_of(&[GroupId::CLUSTER, GroupId(group.try_into().unwrap())]);
         let any = self.chance.between(1, world.last_node());
         let node = world.leader_of(group).filter(|_| self.chance.percent(70)).unwrap_or(any);
@@ -64,8 +65,10 @@ impl Faults {
 
     fn make(&mut self, world: &mut World, plan: &Plan, fault: Fault, node: u64) -> (Ms, Repair) {
         let chance = &mut self.chance;
-        let (others, shorter) = (world.others(node), chance.between(1, 6));
-        let (other, lasts) = (chance.one_of(&others), chance.between(50, CUT_MS_MAX / shorter));
+        let others = world.others(node);
+        let shorter = chance.between(1, 6);
+        let other = chance.one_of(&others);
+        let lasts = chance.between(50, CUT_MS_MAX / shorter);
         let down = chance.one_of(&[300, DOWN_MS_MAX]);
         let down = chance.between(1, down);
         match fault {
@@ -75,7 +78,8 @@ impl Faults {
             }
             Fault::CrashAll => {
                 world.crash_all();
-                let (now, nodes) = (world.elapsed(), others.into_iter());
+                let now = world.elapsed();
+                let nodes = others.into_iter();
                 self.repairs.extend(nodes.map(|node| {
                     (now + chance.below(2 * down), Box::new(move |world: &mut World| start(world, node)) as _)
                 }));
@@ -119,7 +123,8 @@ impl Faults {
                 )
             }
             Fault::BadNetwork => {
-                let (delay_min_us, usual) = (chance.between(100, 30_000), plan.weather);
+                let delay_min_us = chance.between(100, 30_000);
+                let usual = plan.weather;
                 world.weather(Weather {
                     delay_min_us,
                     delay_max_us: delay_min_us + chance.below(200_000),

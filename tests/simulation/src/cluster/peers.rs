@@ -26,7 +26,8 @@ impl Peers {
     /// Passes each change of the members' liveness to the forwarder.
     pub(super) async fn follow_members(self: Arc<Self>) {
         let groups = self.member.replication.groups();
-        let (mut changes, mut known) = (groups.cluster().replica().watch(), None);
+        let mut changes = groups.cluster().replica().watch();
+        let mut known = None;
         changes.mark_changed();
         while changes.changed().await.is_ok() {
             let current = {

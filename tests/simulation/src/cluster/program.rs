@@ -47,14 +47,16 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, pause_ms: u32
         sys_interval: Duration::ZERO,
     };
     let gate = Arc::new(NodeLeaseGate::without_counter(config.lease, config.pause_ms));
-    let (groups, progress) = (replication.groups().clone(), Arc::<EventDeliveryProgress>::default());
+    let groups = replication.groups().clone();
+    let progress = Arc::<EventDeliveryProgress>::default();
     let inbox_routes = replication.inbox_routes().clone();
     let forwarder =
         Arc::new(Forwarder::new(boot.me, boot.links.clone(), broker.shared_strategy, Vec::new(), inbox_routes));
     replication.follow_inbox_routes(forwarder.routes());
     replication.filter_feeds(forwarder.clone(), gate.clone());
     let surroundings = Arc::new(Surroundings(boot.seat.policy.clone()));
-    let (catalog, source_limits) = (Arc::<ResourceCatalog>::default(), integration::source_limits(&broker));
+    let catalog = Arc::<ResourceCatalog>::default();
+    let source_limits = integration::source_limits(&broker);
     let broker = Broker::new(
         BrokerConfig { node_name: identity.name.0, ..broker },
         Dependencies {
@@ -81,7 +83,8 @@ pub(crate) async fn run(boot: Boot, changed_lease_ms: Option<u32>, pause_ms: u32
     boot.seat.forwarder.get_or_init(|| forwarder.clone());
     let peers = Arc::new(Peers::new(member.clone(), forwarder.clone()));
     boot.seat.handler.get_or_init(|| peers.clone());
-    let (tasks, duties) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let duties = CancellationToken::new();
     member.spawn_background_tasks(&tasks, &duties);
     tasks.spawn(peers.clone().follow_members());
     if boot.stores.spools.get().is_some() {

@@ -107,7 +107,8 @@ pub fn scale_in(plan: Plan) -> Outcome {
 
 fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdict) -> Outcome {
     SIMULATED.set(mutant);
-    let (journal, changed_lease_ms) = (Journal::kept(), plan.changed_lease_ms);
+    let journal = Journal::kept();
+    let changed_lease_ms = plan.changed_lease_ms;
     let broker = BrokerConfig { client_takeovers_per_minute: 0, ..BrokerConfig::default() };
     let planned = plan.clone();
     let program = move |boot| {
@@ -116,8 +117,10 @@ fn run_script(plan: Plan, mutant: Option<Mutant>, script: fn(&mut Run) -> Verdic
     };
     let mut world = World::running(&plan.setting(), journal.clone(), Arc::new(program));
     world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
-    let (devices, judge) = (Devices::new(&plan, journal.clone()), Judge::new(plan.partitions, journal));
-    let (chance, subscribers) = (Chance::new(plan.seed, &[7]), Subscribers::new(&plan));
+    let devices = Devices::new(&plan, journal.clone());
+    let judge = Judge::new(plan.partitions, journal);
+    let chance = Chance::new(plan.seed, &[7]);
+    let subscribers = Subscribers::new(&plan);
     let mut run = Run {
         plan,
         world,
@@ -244,7 +247,8 @@ impl Run {
 
     fn messages_arrive(&mut self) -> Verdict {
         self.asked.clear();
-        (self.phase, self.subscribers.away) = (Phase::Quiet, false);
+        self.phase = Phase::Quiet;
+        self.subscribers.away = false;
         self.within(SETTLED_WITHIN_MS, |run| run.subscribers.have_all())
     }
 
@@ -267,7 +271,8 @@ impl Run {
         if self.phase != Phase::Quiet {
             self.devices.step(&self.world, &self.plan);
             if self.chance.per_mille(self.plan.askers * QUERIES_PER_SECOND) {
-                let (node, client) = (self.chance.between(1, self.plan.nodes), self.chance.below(self.plan.clients));
+                let node = self.chance.between(1, self.plan.nodes);
+                let client = self.chance.below(self.plan.clients);
                 let client_id = self.plan.client_ids().nth(client.try_into().unwrap()).unwrap();
                 self.ask(node, client_id);
             }

@@ -60,7 +60,8 @@ impl Subscribers {
             let member = node.member().filter(|_| node.serves());
             let Some(member) = member.cloned() else { continue };
             self.serial += 1;
-            let (session, serial) = (Arc::clone(session), self.serial);
+            let session = Arc::clone(session);
+            let serial = self.serial;
             node.spawn(async move {
                 let Some(incarnation) = member.gate.serving() else { return };
                 let log = &**member.replication.inboxes();

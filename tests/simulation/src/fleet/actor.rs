@@ -114,7 +114,9 @@ impl Actor {
     }
 
     fn connect(&mut self, context: &mut Context) {
-        let (id, sessions, chance) = (&self.role.client_id, self.role.sessions, &mut context.chance);
+        let id = &self.role.client_id;
+        let sessions = self.role.sessions;
+        let chance = &mut context.chance;
         if self.session.is_none() {
             self.is_persistent =
                 sessions == Sessions::Persistent || (sessions == Sessions::Mixed && chance.percent(50));
@@ -129,8 +131,9 @@ impl Actor {
         if features.mqtt_3_percent > 0 && !needs_mqtt_5 && chance.percent(features.mqtt_3_percent) {
             connect.0.protocol = Protocol::V311;
         }
-        let (node, will, will_qos) =
-            (chance.between(1, context.world.last_node()), format!("will{}", context.sockets), chance.one_of(&ANY_QOS));
+        let node = chance.between(1, context.world.last_node());
+        let will = format!("will{}", context.sockets);
+        let will_qos = chance.one_of(&ANY_QOS);
         let mut line =
             format!("connects to node {node} with {:?}, persistent: {}", connect.0.protocol, self.is_persistent);
         if let Some(topic) = &self.role.status_topic {
@@ -196,7 +199,8 @@ impl Actor {
     }
 
     fn publish_burst(&self, client: &Client, context: &mut Context) {
-        let (mut topic, qos) = (command_topic(context), context.chance.one_of(&ANY_QOS));
+        let mut topic = command_topic(context);
+        let qos = context.chance.one_of(&ANY_QOS);
         for _ in 0..context.chance.between(1, BURST_MAX) {
             self.publish(client, &topic, qos, context);
             if context.plan.monitors_commands {
@@ -206,8 +210,8 @@ impl Actor {
     }
 
     fn publish(&self, client: &Client, topic: &str, qos: QoS, context: &mut Context) {
-        let (payload, origin) =
-            (context.ledger.next_payload(), Origin::Connection(self.role.client_id.clone(), client.epoch()));
+        let payload = context.ledger.next_payload();
+        let origin = Origin::Connection(self.role.client_id.clone(), client.epoch());
         let is_status = self.role.status_topic.as_deref() == Some(topic);
         let retain = context.plan.features.retained && (is_status || context.chance.percent(RETAINED_COMMANDS_PERCENT));
         self.note(context, &format!("publishes {payload} to {topic} at {qos:?}, retain: {retain}"));
@@ -243,7 +247,9 @@ impl Actor {
         if let Some(session) = self.session {
             context.ledger.record_disconnect(session);
         }
-        (self.connection, self.is_accepted, self.due_at_ms) = (None, false, context.world.elapsed() + offline_ms);
+        self.connection = None;
+        self.is_accepted = false;
+        self.due_at_ms = context.world.elapsed() + offline_ms;
         if !self.is_persistent {
             self.end_session(context);
         }

@@ -36,13 +36,15 @@ impl History {
         self.ledger.epochs.insert("device".into(), Epoch(epoch));
         let origin = Origin::Connection("device".into(), Epoch(epoch));
         let message = self.step().record(name.into(), origin, TOPIC, QoS::ExactlyOnce, None);
-        (message.retain, message.acknowledged_at) = (true, Some(message.at + 1));
+        message.retain = true;
+        message.acknowledged_at = Some(message.at + 1);
     }
 
     fn will(&mut self, name: &str, epoch: u64) {
         let origin = Origin::Will("device".into(), Epoch(epoch));
         let will = self.step().record(name.into(), origin, TOPIC, QoS::ExactlyOnce, None);
-        (will.retain, will.replicas) = (true, vec![REPLICA]);
+        will.retain = true;
+        will.replicas = vec![REPLICA];
     }
 
     fn subscribe(&mut self, filter: &str, is_persistent: bool) -> usize {

@@ -101,11 +101,13 @@ impl Ledger {
         if !self.alive.is_subset(&alive) {
             self.failures.push(now);
         }
-        (self.now, self.alive) = (now, alive);
+        self.now = now;
+        self.alive = alive;
     }
 
     pub(super) fn begin_session(&mut self, client_id: &str, filter: &str, qos: QoS, is_persistent: bool) -> usize {
-        let (client_id, filter) = (client_id.to_owned(), filter.to_owned());
+        let client_id = client_id.to_owned();
+        let filter = filter.to_owned();
         let (is_subscribed, missing, received, repeated, latest) = Default::default();
         self.sessions.push(Session {
             client_id,
@@ -200,19 +202,23 @@ impl Ledger {
             self.record(name, Origin::Feed(partition), EVENT_TOPIC, QoS::AtLeastOnce, None);
             return;
         };
-        let (client_id, message) = (entry.client_id.as_str().to_owned(), &will.message);
+        let client_id = entry.client_id.as_str().to_owned();
+        let message = &will.message;
         let name = String::from_utf8_lossy(&message.payload).into_owned();
         let recorded =
             self.record(name, Origin::Will(client_id.clone(), entry.epoch), &message.topic, message.qos, None);
         let takeover = next.filter(|next| next.triggered_will(entry));
-        (recorded.retain, recorded.replicas) = (message.retain, replicas);
+        recorded.retain = message.retain;
+        recorded.replicas = replicas;
         recorded.publisher = takeover.map(|next| Origin::Connection(client_id, next.epoch));
     }
 
     /// Checks a delivery for duplicates and order. `retained.rs` and `shares.rs` check their deliveries later.
     pub(super) fn receive(&mut self, session: usize, name: &str, delivery: &Received) -> Verdict {
-        let (number, session) = (self.by_name[name], &mut self.sessions[session]);
-        let (message, client_id) = (&self.messages[number], &session.client_id);
+        let number = self.by_name[name];
+        let session = &mut self.sessions[session];
+        let message = &self.messages[number];
+        let client_id = &session.client_id;
         if !session.matches(&message.topic) {
             return Err(("only_subscribers_receive", format!("{client_id} receives {name} on {}", message.topic)));
         }

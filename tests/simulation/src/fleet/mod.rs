@@ -81,7 +81,8 @@ struct Context {
 
 impl Context {
     fn start(plan: Plan) -> Self {
-        let (journal, Plan { seed, changed_lease_ms, switched_off_percent, .. }) = (Journal::kept(), plan.clone());
+        let journal = Journal::kept();
+        let Plan { seed, changed_lease_ms, switched_off_percent, .. } = plan.clone();
         // No queue overflows, so every missing message is a loss.
         let broker = BrokerConfig {
             client_takeovers_per_minute: 0,
@@ -98,7 +99,8 @@ impl Context {
         };
         let mut world = World::running(&plan.setting(), journal.clone(), Arc::new(program));
         world.nodes.values_mut().zip(&plan.clock_rates_ppm).for_each(|(node, rate)| node.rate_ppm = *rate);
-        let (judge, chance) = (Judge::new(plan.partitions, journal), Chance::new(seed, &[11]));
+        let judge = Judge::new(plan.partitions, journal);
+        let chance = Chance::new(seed, &[11]);
         let (ledger, recorded) = Default::default();
         Context { plan, world, judge, ledger, chance, recorded, sockets: 0, is_quiet: false }
     }
@@ -229,7 +231,8 @@ impl Fleet {
     }
 
     fn add_actors(&mut self) {
-        let (chance, stay_ms_max) = (&mut self.context.chance, self.context.plan.stay_ms_max);
+        let chance = &mut self.context.chance;
+        let stay_ms_max = self.context.plan.stay_ms_max;
         let kinds = [Sessions::Clean, Sessions::Clean, Sessions::Persistent, Sessions::Mixed];
         for id in (0..DEVICES).map(|number| format!("d{number}")) {
             let status_topic = if chance.percent(50) { format!("devices/{id}/status") } else { format!("status/{id}") };

@@ -59,7 +59,8 @@ pub(super) fn check_arrivals(ledger: &Ledger) -> Verdict {
 }
 
 fn check_value(ledger: &Ledger, session: &Session, value: &Published) -> Verdict {
-    let (client_id, name) = (&session.client_id, &value.name);
+    let client_id = &session.client_id;
+    let name = &value.name;
     if !value.retain || session.is_shared() {
         return Err((IS_CURRENT, format!("{client_id} must not receive {name} as a retained message")));
     }

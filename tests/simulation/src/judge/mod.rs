@@ -83,7 +83,8 @@ impl Judge {
     }
 
     fn committed(&mut self, world: &World, group: GroupId, entry: &Entry) -> Verdict {
-        let (index, known) = (entry.log_id.index, self.facts.committed.entry(group).or_default());
+        let index = entry.log_id.index;
+        let known = self.facts.committed.entry(group).or_default();
         assert!(index <= *known, "{}: entry {index} of {group} is committed before {known}", world.place());
         if index < *known {
             return Ok(());
@@ -93,7 +94,8 @@ impl Judge {
         if let Some(partition) = group.as_partition() {
             return self.partition_grew(world, partition, index, bytes.as_ref());
         }
-        let (command, before) = (ClusterState::decode_command(bytes.as_ref()).unwrap(), self.facts.cluster.clone());
+        let command = ClusterState::decode_command(bytes.as_ref()).unwrap();
+        let before = self.facts.cluster.clone();
         self.note(world, &format!("cluster {index}: {command}"));
         self.facts.cluster.apply(LogIndex(index), command);
         no_false_offline::of_retirement(world, &self.facts.cluster)?;
@@ -101,8 +103,8 @@ impl Judge {
     }
 
     fn partition_grew(&mut self, world: &World, partition: PartitionId, index: u64, bytes: &[u8]) -> Verdict {
-        let (command, before) =
-            (Partition::decode_command(bytes).unwrap().presence, &self.facts.partitions[&partition]);
+        let command = Partition::decode_command(bytes).unwrap().presence;
+        let before = &self.facts.partitions[&partition];
         let mut after = before.clone();
         after.apply(LogIndex(index), command.clone());
         let change = Change::new(index, &command, before, &after);
@@ -115,7 +117,9 @@ impl Judge {
                 Transition::WillReissued(_) => "will reissued",
                 Transition::Alert(_) => "alert",
             };
-            let (id, epoch, owner) = (&event.client_id, event.epoch, event.owner);
+            let id = &event.client_id;
+            let epoch = event.epoch;
+            let owner = event.owner;
             self.note(world, &format!("partition {partition} {index}: {id}, epoch {epoch} of {owner}: {what}"));
         }
         one_owner_per_client::of_state(&after)?;
@@ -145,7 +149,8 @@ impl Judge {
     /// A query begins.
     pub(crate) fn asked(&self, world: &World, node: NodeId, client_id: ClientId) -> Query {
         let partition = self.facts.partition_of(&client_id);
-        let (least, held) = (self.reads.least(world, partition, &client_id), self.facts.held(world, &client_id));
+        let least = self.reads.least(world, partition, &client_id);
+        let held = self.facts.held(world, &client_id);
         Query { client_id, partition, node, at_ms: world.elapsed(), least, held }
     }
 

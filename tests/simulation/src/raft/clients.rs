@@ -42,7 +42,9 @@ impl Client {
     // Each operation begins with the call, not when its node first runs it: a node may stand still just then.
 
     pub(crate) fn claim(&self, key: &str) -> impl Future<Output = Result<ClaimGranted, ClaimError>> + Send + use<> {
-        let (number, client, details) = (self.begin(key), self.clone(), details(key));
+        let number = self.begin(key);
+        let client = self.clone();
+        let details = details(key);
         async move {
             let result = client.replication.presence().claim(details).await;
             let outcome = match &result {
@@ -58,7 +60,9 @@ impl Client {
 
     /// `true` once the release was applied.
     pub(crate) fn release(&self, key: &str, epoch: Epoch) -> impl Future<Output = bool> + Send + use<> {
-        let (number, client, id) = (self.begin(key), self.clone(), id(key));
+        let number = self.begin(key);
+        let client = self.clone();
+        let id = id(key);
         async move {
             let presence = client.replication.presence();
             drop(presence.release(id, epoch, DisconnectReason::Normal));
@@ -69,7 +73,9 @@ impl Client {
     }
 
     pub(crate) fn status(&self, key: &str) -> impl Future<Output = Result<OnlineStatus, StatusError>> + Send + use<> {
-        let (number, client, id) = (self.begin(key), self.clone(), id(key));
+        let number = self.begin(key);
+        let client = self.clone();
+        let id = id(key);
         async move {
             let result = client.replication.presence().status(id).await;
             let outcome = match &result {

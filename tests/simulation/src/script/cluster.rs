@@ -231,7 +231,8 @@ impl Cluster {
     pub fn deny(&mut self, node: u64, topic: Option<&str>) {
         {
             let mut policy = self.node(node).seat().expect("the node is down").policy.lock();
-            (policy.version, policy.denied) = (policy.version + 1, topic.map(str::to_owned));
+            policy.version = policy.version + 1;
+            policy.denied = topic.map(str::to_owned);
         }
         self.call(node, |member| async move { member.broker.access.recheck_all().await });
     }
@@ -253,7 +254,8 @@ impl Cluster {
     #[track_caller]
     pub fn put_resource(&mut self, kind: &str, name: &str, body: &serde_json::Value) {
         let kind = DynResourceKind::find(kind).unwrap();
-        let (key, content) = (ResourceKey::new(kind.path, name), kind.validate(body).unwrap());
+        let key = ResourceKey::new(kind.path, name);
+        let content = kind.validate(body).unwrap();
         let groups = self.member(1).replication.groups().clone();
         self.until("the resource's format is in use", |_| groups.can_write_format(content.format_version()));
         let change = ClusterChange::Manage(Box::new(ManagedRequest {

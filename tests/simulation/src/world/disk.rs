@@ -152,7 +152,8 @@ impl Disk {
     pub(crate) fn write(&self, changes: Vec<(GroupId, Change)>) -> Duration {
         let mut content = self.content.lock();
         content.unsynced.extend(changes);
-        let (from, to) = (content.faults.sync_min_us, content.faults.sync_max_us);
+        let from = content.faults.sync_min_us;
+        let to = content.faults.sync_max_us;
         Duration::from_micros(content.chance.between(from, to))
     }
 

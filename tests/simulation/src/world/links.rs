@@ -66,7 +66,8 @@ impl Links {
             number
         };
         self.network.send(Packet { from: self.me, to, call: CallHeader { number, kind, group }, body });
-        let (answer, pending) = (timeout(deadline, answer), self.pending.clone());
+        let answer = timeout(deadline, answer);
+        let pending = self.pending.clone();
         Box::pin(async move {
             let answer = match answer.await {
                 Ok(Ok(answer)) => answer,

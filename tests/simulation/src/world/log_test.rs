@@ -85,7 +85,8 @@ impl StoreBuilder<TypeConfig, MemoryLog, Positions, tokio::task::JoinSet<()>> fo
         let mut guard = tokio::task::JoinSet::new();
         guard.spawn(write);
         let (log, snapshots) = stores.open(GroupId(1)).unwrap();
-        let (applied, membership) = (None, StoredMembership::default());
+        let applied = None;
+        let membership = StoredMembership::default();
         Ok((guard, log, Positions { applied, membership, snapshots: Arc::new(snapshots) }))
     }
 }

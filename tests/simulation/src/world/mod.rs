@@ -132,7 +132,8 @@ impl World {
             offline_record_keep_s: 604_800,
         };
         let config = GroupsConfig { entries_per_snapshot: setting.snapshot_every, ..setting.groups.clone() };
-        let (seed, network) = (setting.seed, Network::new(setting.seed));
+        let seed = setting.seed;
+        let network = Network::new(setting.seed);
         let common = Common { seed, network: network.clone(), journal, founding, config, program };
         let mut world = World {
             nodes: ids.iter().map(|id| (*id, Node::new(*id, common.clone()))).collect(),
@@ -323,7 +324,8 @@ impl World {
 
     /// Ends the cuts between two nodes.
     pub fn heal_between(&self, a: u64, b: u64) {
-        let (a, b) = (NodeId(a), NodeId(b));
+        let a = NodeId(a);
+        let b = NodeId(b);
         self.network.heal(Some(&BTreeSet::from([(a, b), (b, a)])));
     }
 

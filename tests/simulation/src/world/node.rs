@@ -282,8 +282,10 @@ pub(crate) struct Boot {
 impl Boot {
     /// Opens the groups; `None` where the disk fails meanwhile.
     pub(crate) async fn replication(&self, connections: &Connections) -> Option<Arc<Replication>> {
-        let (topology, config) = (rollcall_serving::topology(&self.common.founding), self.common.config.clone());
-        let (stores, connections) = (AnyStores::new(self.stores.clone()), Arc::new(connections.clone()));
+        let topology = rollcall_serving::topology(&self.common.founding);
+        let config = self.common.config.clone();
+        let stores = AnyStores::new(self.stores.clone());
+        let connections = Arc::new(connections.clone());
         let started = Replication::start(self.me, topology, stores, self.links.clone(), connections, config).await;
         let started = started.inspect_err(|error| assert!(self.stores.failed(), "node {}: {error}", self.me)).ok()?;
         Some(Arc::clone(self.seat.replication.get_or_init(|| started)))

@@ -28,9 +28,17 @@ fn is_found_in(broken: Mutant, invariants: &[&str], made: impl Fn(&mut Plan)) {
 /// A small, busy cluster that meets one kind of fault.
 fn only(fault: Fault) -> impl Fn(&mut Plan) {
     move |plan| {
-        (plan.nodes, plan.partitions, plan.lease_ms, plan.snapshot_every) = (3, 1, 1000, 20);
-        (plan.clients, plan.devices_per_client, plan.idle_ms_max, plan.stay_ms_max) = (3, 3, 500, 1000);
-        (plan.faults, plan.faults_ms, plan.fault_every_ms_max) = (vec![fault], 60_000, 6000);
+        plan.nodes = 3;
+        plan.partitions = 1;
+        plan.lease_ms = 1000;
+        plan.snapshot_every = 20;
+        plan.clients = 3;
+        plan.devices_per_client = 3;
+        plan.idle_ms_max = 500;
+        plan.stay_ms_max = 1000;
+        plan.faults = vec![fault];
+        plan.faults_ms = 60_000;
+        plan.fault_every_ms_max = 6000;
         plan.weather = Weather::FAIR;
     }
 }
@@ -45,7 +53,8 @@ fn a_lease_counted_from_the_acknowledgement_is_found() {
     // The margin hides it unless the last acknowledgement is late.
     is_found_in(Mutant::LeaseFromAcknowledgement, &["no_false_offline"], |plan| {
         only(Fault::Congestion)(plan);
-        (plan.lease_ms, plan.fault_every_ms_max) = (8000, 40_000);
+        plan.lease_ms = 8000;
+        plan.fault_every_ms_max = 40_000;
         plan.changed_lease_ms = None;
     });
 }
@@ -159,7 +168,8 @@ fn a_claim_acknowledged_before_its_commit_is_found() {
 fn a_message_acknowledged_before_its_commit_is_found() {
     is_found_in(Mutant::PublishAcknowledgedBeforeCommit, &["acknowledged_message_is_kept"], |plan| {
         only(Fault::CutNode)(plan);
-        (plan.inboxes, plan.faults_ms) = (true, 20_000);
+        plan.inboxes = true;
+        plan.faults_ms = 20_000;
     });
 }
 

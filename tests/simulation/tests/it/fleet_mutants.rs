@@ -9,7 +9,8 @@ const ARRIVES: &str = "message_after_suback_arrives";
 const WILL_ORDER: &str = "will_precedes_next_connection";
 
 fn with_cuts(seed: u64) -> Plan {
-    let (faults, weather) = (vec![Fault::CutNode], Weather::FAIR);
+    let faults = vec![Fault::CutNode];
+    let weather = Weather::FAIR;
     Plan {
         nodes: 5,
         partitions: 1,

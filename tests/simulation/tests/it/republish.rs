@@ -94,7 +94,8 @@ fn check_subscription(c: &mut Cluster, name: &str, members: &[Client], count: us
         let read = || -> Vec<_> { members.iter().flat_map(|one| numbers(&one.received(), publisher)).collect() };
         c.within(DRAIN_TIMEOUT_MS, name, |_| BTreeSet::from_iter(read()).len() == count)
             .map_err(|error| format!("{error} has {:?}", read()))?;
-        let (mut arrived, mut seen) = (read(), BTreeSet::new());
+        let mut arrived = read();
+        let mut seen = BTreeSet::new();
         if qos == QoS::AtLeastOnce {
             arrived.retain(|number| seen.insert(*number));
         }
@@ -119,9 +120,11 @@ fn survives(c: &mut Cluster, faults: &[Fault], qos: QoS, ordered: bool) -> Check
     ];
     let publishers: Vec<_> =
         (0..PUBLISHERS).map(|number| c.connect(CLIENT_NODE, Connect::persistent(&format!("p{number}")))).collect();
-    let (mut chance, mut count) = (c.world.chance(), 0_usize);
+    let mut chance = c.world.chance();
+    let mut count = 0_usize;
     for fault in faults {
-        let (leader, mut acks) = (chance.between(2, 3), Vec::new());
+        let leader = chance.between(2, 3);
+        let mut acks = Vec::new();
         move_inbox_leaders(c, leader);
         for _ in 0..MESSAGES_PER_FAULT {
             c.run(chance.below(15));
@@ -139,7 +142,8 @@ fn survives(c: &mut Cluster, faults: &[Fault], qos: QoS, ordered: bool) -> Check
         c.run(wait_ms);
         subscriptions.iter().try_for_each(|(name, members)| check_subscription(c, name, members, count, qos))?;
     }
-    let (reader, last) = (subscriber(c, Connect::clean("reader"), "out/#"), (count - 1).to_string());
+    let reader = subscriber(c, Connect::clean("reader"), "out/#");
+    let last = (count - 1).to_string();
     c.expect_payloads(&reader, &[last.as_str(); PUBLISHERS])
 }
 
@@ -164,7 +168,8 @@ fn a_slow_subscriber_loses_nothing_and_delays_no_other_topic() {
         move_inbox_leaders(c, 2);
         let mut connect = Connect::clean("slow");
         connect.0.receive_maximum = 1;
-        let (slow, fast) = (subscriber(c, connect, "out/p0"), subscriber(c, Connect::clean("fast"), "out/p1"));
+        let slow = subscriber(c, connect, "out/p0");
+        let fast = subscriber(c, Connect::clean("fast"), "out/p1");
         let [busy, quiet] = ["p0", "p1"].map(|id| c.connect(CLIENT_NODE, Connect::clean(id)));
         slow.limit_acknowledgements(0);
         (0..BACKLOG).for_each(|number| c.publish(&busy, "in/x", &number.to_string(), QoS::AtLeastOnce));

@@ -20,7 +20,8 @@ const HEADER_BYTES_MAX: usize = 256;
 /// Generates a random token.
 #[must_use]
 pub fn issue_token() -> IssuedToken {
-    let (mut id, mut secret) = ([0_u8; ID_BYTES], [0_u8; SECRET_BYTES]);
+    let mut id = [0_u8; ID_BYTES];
+    let mut secret = [0_u8; SECRET_BYTES];
     rand::rng().fill_bytes(&mut id);
     rand::rng().fill_bytes(&mut secret);
     let id = id.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));

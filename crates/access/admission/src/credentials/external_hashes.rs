@@ -54,7 +54,8 @@ impl PasswordHashing for ExternalHashes {
         }
         let name = attempted_name(presented.username, presented.client_id);
         let has_failed = self.passwords.failures.has_failed_recently(presented.source, name);
-        let (passwords, matches) = (Arc::clone(&self.passwords), Arc::clone(&self.matches));
+        let passwords = Arc::clone(&self.passwords);
+        let matches = Arc::clone(&self.matches);
         let wrong = Arc::clone(&self.wrong);
         // The job fills the cache, so that a client that gives up benefits at its next attempt.
         let job = move || {

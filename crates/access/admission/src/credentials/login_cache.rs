@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_key_depends_on_the_cache_and_on_each_field() {
-        let (cache, other) = (LoginCache::<()>::default(), LoginCache::<()>::default());
+        let cache = LoginCache::<()>::default();
+        let other = LoginCache::<()>::default();
         let key = cache.credentials_key("ab", b"c");
         assert!(key == cache.credentials_key("ab", b"c"));
         assert!(key != other.credentials_key("ab", b"c"));

@@ -123,7 +123,8 @@ impl StoredPasswords {
 
     pub(crate) fn read_user(&self, username: &str) -> Option<UserSnapshot> {
         // Read the version before the user, so that a concurrent change makes the new cache entry stale.
-        let (version, created_after) = (self.users.version(), self.users.last_deletion(username));
+        let version = self.users.version();
+        let created_after = self.users.last_deletion(username);
         self.users.user(username).map(|user| UserSnapshot { user, version, created_after })
     }
 

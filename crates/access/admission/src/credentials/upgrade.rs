@@ -114,10 +114,13 @@ impl UpgradeQueue {
         while self.waiting.lock().upgrades.is_empty() {
             self.added.notified().await;
         }
-        let (key, with_scram) = (self.verifiers.wait_for_key().await, self.with_scram);
-        let (mut upgrades, mut verifiers) = (Vec::new(), Vec::new());
+        let key = self.verifiers.wait_for_key().await;
+        let with_scram = self.with_scram;
+        let mut upgrades = Vec::new();
+        let mut verifiers = Vec::new();
         for pending in std::iter::from_fn(|| self.pop_needed(key.is_some())).take(BATCH_MAX) {
-            let (started, key) = (Instant::now(), key.filter(|_| pending.with_verifier));
+            let started = Instant::now();
+            let key = key.filter(|_| pending.with_verifier);
             let computed = pool.run(Class::Background, move || pending.compute(with_scram)).await;
             let Some((upgrade, digest)) = computed.flatten() else { continue };
             let UserCredentials { username, password_hash, .. } = upgrade.upgraded.clone();

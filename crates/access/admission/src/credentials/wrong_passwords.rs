@@ -50,7 +50,9 @@ mod tests {
 
     #[test]
     fn only_passwords_that_cannot_match_are_ruled_out() {
-        let (keys, wrong, long) = (LoginCache::default(), WrongPasswords::default(), "x".repeat(72));
+        let keys = LoginCache::default();
+        let wrong = WrongPasswords::default();
+        let long = "x".repeat(72);
         let attempt = |stored: &str, password: &str| Attempt::new(&keys, stored, password.as_bytes());
         let ruled_out =
             |stored| ["old", "guess", "new", "new\0", &long].map(|one| wrong.contains(attempt(stored, one)));

@@ -151,7 +151,9 @@ mod tests {
 
     /// Each source adds `count` jobs every `period` hash times. Returns its hashes and its longest wait.
     fn simulate<const N: usize>(sources: [(Class, Purpose, u32, u32); N]) -> [(u32, Duration); N] {
-        let (mut queue, start, mut results) = (HashQueue::new(1), Instant::now(), [(0, Duration::ZERO); N]);
+        let mut queue = HashQueue::new(1);
+        let start = Instant::now();
+        let mut results = [(0, Duration::ZERO); N];
         for step in 0..CAPACITY {
             let now = start + HASH_TIME * step;
             for (source, (class, purpose, count, period)) in sources.into_iter().enumerate() {
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn after_a_stall_logins_are_shed_and_new_passwords_are_not() {
-        let (mut queue, start) = (HashQueue::new(1), Instant::now());
+        let mut queue = HashQueue::new(1);
+        let start = Instant::now();
         assert!([Mqtt, NewPassword].into_iter().all(|class| queue.push(class, class, Needed, start)));
         assert_eq!(queue.pop(start + 2 * WAIT_MAX), Some((Mqtt, Disposition::Shed)));
         assert_eq!(queue.pop(start + 2 * WAIT_MAX), Some((NewPassword, Disposition::Run)));

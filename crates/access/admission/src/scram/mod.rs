@@ -82,7 +82,8 @@ impl ScramSha256 {
         );
         let mut dummy_key = [0; SCRAM_KEY_BYTES];
         rand::rng().fill_bytes(&mut dummy_key);
-        let (metrics, without_keys) = (AuthenticatorMetrics::new("scram"), counter!(WITHOUT_KEYS_TOTAL));
+        let metrics = AuthenticatorMetrics::new("scram");
+        let without_keys = counter!(WITHOUT_KEYS_TOTAL);
         ScramSha256 { shared: Arc::new(Shared { admission, dummy_key, metrics, without_keys }) }
     }
 }

@@ -218,7 +218,8 @@ mod tests {
     }
 
     fn accepted(file: &[u8], key: u8) -> Vec<u8> {
-        let (verifiers, key) = (ExternalVerifiers::default(), VerifierKey::new([key; 32]));
+        let verifiers = ExternalVerifiers::default();
+        let key = VerifierKey::new([key; 32]);
         verifiers.load(file);
         (0..40).filter(|password| verifiers.contains(&key, digest(*password))).collect()
     }

@@ -92,7 +92,8 @@ impl VerifierSecrets {
 
 /// The key's id is the salt, so a pad never encrypts two different keys.
 fn wrapping_pad(secret: &str, id: &VerifierKeyId) -> Option<[u8; 32]> {
-    let (params, mut pad) = (Params::new(WRAP_MEMORY_KIB, WRAP_PASSES, 1, None).ok()?, [0; 32]);
+    let params = Params::new(WRAP_MEMORY_KIB, WRAP_PASSES, 1, None).ok()?;
+    let mut pad = [0; 32];
     Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
         .hash_password_into(secret.as_bytes(), id, &mut pad)
         .ok()?;
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_rotation_keeps_the_key_and_ends_without_the_old_secret() {
-        let (old, new) = ("the old cluster secret", "the new cluster secret");
+        let old = "the old cluster secret";
+        let new = "the new cluster secret";
         let before = desired(&[old], None);
         let during = desired(&[new, old], Some(&before));
         assert_eq!(desired(&[old, new, "weak"], Some(&during)), during, "the nodes agree");

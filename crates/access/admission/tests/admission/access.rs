@@ -125,7 +125,8 @@ fn a_decision_reports_its_source() {
 #[test]
 fn a_deleted_user_is_no_longer_recognized() {
     let (users, gate) = admission(AdmissionConfig::default());
-    let (stored, external) = (Account::stored_user("user0", Role::Client), Account::new("user0", Role::Client));
+    let stored = Account::stored_user("user0", Role::Client);
+    let external = Account::new("user0", Role::Client);
     let version = gate.access_version();
     assert!(gate.account_exists(&stored) && gate.account_exists(&external));
     users.remove("user0");

@@ -56,7 +56,8 @@ async fn of(admission: &Admission, username: &str, password: &str) -> Result<Str
 
 #[tokio::test]
 async fn the_first_authenticator_that_recognizes_the_client_decides() {
-    let (ignoring, last) = (says(Ok(AuthenticationResult::NotApplicable)), accepts());
+    let ignoring = says(Ok(AuthenticationResult::NotApplicable));
+    let last = accepts();
     let admission =
         chained(vec![ChainEntry::external(ignoring.clone()), ChainEntry::users(), ChainEntry::external(last.clone())]);
     assert_eq!(of(&admission, "user0", "secret0").await.as_deref(), Ok("user0"));

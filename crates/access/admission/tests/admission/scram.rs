@@ -89,8 +89,8 @@ async fn a_user_without_keys_looks_like_one_that_does_not_exist() {
     // `empty` is there, and its password is older than its keys would be.
     assert_eq!(exchange(&scram, "empty", "").await, Err(AuthError::Rejected));
     for username in ["empty", "nobody"] {
-        let (one, other) =
-            (challenge(&mut *begin(&scram), username).await, challenge(&mut *begin(&scram), username).await);
+        let one = challenge(&mut *begin(&scram), username).await;
+        let other = challenge(&mut *begin(&scram), username).await;
         let salt = |challenge: &str| challenge.split(',').nth(1).unwrap().to_owned();
         assert_eq!(salt(&one), salt(&other), "the salt of a user does not change by itself");
         assert_ne!(one, other, "nonces do");

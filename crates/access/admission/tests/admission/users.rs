@@ -199,7 +199,8 @@ pub(crate) fn admission(config: AdmissionConfig) -> (Arc<Users>, Admission) {
 
 /// Returns nodes that share their users and a verifier key.
 pub(crate) fn nodes<const N: usize>(config: AdmissionConfig) -> (Arc<Users>, [Admission; N]) {
-    let (users, config) = (Users::usual(), AdmissionConfig { password_verifiers: true, ..config });
+    let users = Users::usual();
+    let config = AdmissionConfig { password_verifiers: true, ..config };
     let secrets = VerifierSecrets { primary: "the secret of this test".into(), accepted: Vec::new() };
     let key = secrets.plan(secrets.plan(None).unwrap().desired.as_ref()).unwrap().unwrapped;
     let nodes = [(); N].map(|()| Admission::new(config.clone(), users.clone()));

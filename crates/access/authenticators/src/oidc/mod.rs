@@ -116,8 +116,10 @@ impl OpenIdConnect {
 
     /// Tries the providers with the token's issuer and audience, in the order of their names.
     async fn find_grant(&self, jwt: &str) -> Result<Grant, SignInError> {
-        let (claims, providers) = (token::unverified_claims(jwt)?, self.providers.load_full());
-        let (mut wrong_audience, mut rejection) = (None, None);
+        let claims = token::unverified_claims(jwt)?;
+        let providers = self.providers.load_full();
+        let mut wrong_audience = None;
+        let mut rejection = None;
         let mut accepted: Vec<String> = Vec::new();
         for (name, settings) in &providers.by_name {
             if !has_value(&claims, "iss", &settings.issuer) {

@@ -28,7 +28,8 @@ mod tests {
 
     #[test]
     fn one_address_cannot_use_the_whole_rate() {
-        let (mut rate, now) = (RequestRate::default(), Instant::now());
+        let mut rate = RequestRate::default();
+        let now = Instant::now();
         let mut admitted = |host: u8, at| (0..100).filter(|_| rate.admit([127, 0, 0, host].into(), at)).count();
         assert_eq!([admitted(1, now), admitted(2, now), admitted(3, now), admitted(1, now + WINDOW)], [20, 20, 10, 20]);
     }

@@ -67,7 +67,8 @@ impl Remote {
         let tls = OutboundTls { authorities: settings.ca.clone().map(String::into_bytes) };
         let client = outbound::client(&tls, proxies, FETCH_TIMEOUTS)
             .map_err(|error| unavailable(error.to_string().replacen("ca_file", "ca", 1)))?;
-        let (cached, last_fetch) = (ArcSwapOption::empty(), Mutex::default());
+        let cached = ArcSwapOption::empty();
+        let last_fetch = Mutex::default();
         Ok(Remote { name: name.to_owned(), settings, client, proxies: proxies.clone(), cached, last_fetch })
     }
 
@@ -107,7 +108,8 @@ impl Remote {
         age_max: Duration,
     ) -> Result<Claims, SignInError> {
         let header = token::header(jwt)?;
-        let (key_id, algorithm) = (header.kid.as_deref(), header.alg);
+        let key_id = header.kid.as_deref();
+        let algorithm = header.alg;
         let cached = self.metadata().await?;
         let mut claims = cached.keys.verify(jwt, key_id, algorithm);
         if claims.is_none() {

@@ -205,7 +205,9 @@ impl LoginDatabase {
         let permit = permit.map_err(|_| LoginError::Unavailable("the database does not respond".to_owned()))?;
         let permit = permit.ok_or(LoginError::Busy(OVERLOADED))?;
         statements.insert(0, Statement::new(SET_TIMEOUT, vec![Some(self.timeout.as_millis().to_string())]));
-        let (pool, queue, timeout) = (Arc::clone(&self.pool), Arc::clone(&self.queue), self.timeout);
+        let pool = Arc::clone(&self.pool);
+        let queue = Arc::clone(&self.queue);
+        let timeout = self.timeout;
         let (sender, receiver) = oneshot::channel();
         let mut tasks = self.tasks.lock().await;
         while tasks.try_join_next().is_some() {}
@@ -242,7 +244,8 @@ impl LoginDatabase {
         }
         // In the other two layouts, a placeholder is always one topic level.
         let spans_levels = matches!(self.layout, TableLayout::Emqx5 | TableLayout::GoAuth);
-        let (by_username, by_client_id) = (self.login.uses(Field::Username), self.login.uses(Field::ClientId));
+        let by_username = self.login.uses(Field::Username);
+        let by_client_id = self.login.uses(Field::ClientId);
         let mut permissions = Permissions::new(Topics {
             layout: self.layout,
             username,

@@ -87,7 +87,8 @@ impl PostgresAuthenticator {
     }
 
     fn stored_passwords<'a>(&self, result: &'a Rows) -> Result<Vec<StoredPassword<'a>>, LoginError> {
-        let (layout, mut passwords) = (self.database.layout, Vec::new());
+        let layout = self.database.layout;
+        let mut passwords = Vec::new();
         for row in rows(result).take(if layout == TableLayout::Vernemq { VERNEMQ_ROWS_MAX } else { 1 }) {
             // These brokers ignore the names of the columns.
             let is_positional = matches!(layout, TableLayout::Emqx4 | TableLayout::GoAuth) && row.width() <= 2;
@@ -120,7 +121,8 @@ impl PostgresAuthenticator {
             }
             Err(error) => return Err(LoginError::Invalid(format!("{error} (auth.postgres.password_hash)"))),
         };
-        let (is_cheap, password) = (hashes.iter().all(|hash| hash.cost() == HashCost::Negligible), password.to_vec());
+        let is_cheap = hashes.iter().all(|hash| hash.cost() == HashCost::Negligible);
+        let password = password.to_vec();
         let compare = move || hashes.iter().any(|hash| hash.verify(&password));
         if is_cheap {
             return Ok(compare());

@@ -162,7 +162,8 @@ impl<'a> Permissions<'a> {
         let [read, write, subscribe] = results
             .map(|result| rows(result).map(|row| topics.with_variables(row.at(0), "")).collect::<BTreeSet<String>>());
         let mut receive = &read & &subscribe;
-        let (read, subscribe) = (&read - &receive, &subscribe - &receive);
+        let read = &read - &receive;
+        let subscribe = &subscribe - &receive;
         if read.len() * subscribe.len() > INTERSECTIONS_MAX {
             return Err(LoginError::Invalid("too many topics have only one of read and subscribe access".to_owned()));
         }

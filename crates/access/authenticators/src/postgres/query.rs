@@ -36,7 +36,9 @@ pub(super) struct Query {
 
 impl Query {
     pub(super) fn parse(text: &str, layout: TableLayout) -> Result<Query, String> {
-        let (mut sql, mut parameters, mut rest) = (String::new(), Vec::new(), text);
+        let mut sql = String::new();
+        let mut parameters = Vec::new();
+        let mut rest = text;
         while !rest.is_empty() {
             let (token, after) = rest.split_at(token_bytes(rest).ok_or("a quote, comment or ${ is not closed")?);
             rest = after;

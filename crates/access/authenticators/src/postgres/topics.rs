@@ -75,7 +75,9 @@ impl Topics<'_> {
     /// Returns the pattern of the topics that both patterns match.
     pub(super) fn intersection(&self, one: &str, other: &str) -> Option<String> {
         let resolve = |level: &str| level.replace(USERNAME, self.username).replace(CLIENT_ID, self.client_id);
-        let (mut one, mut other, mut common) = (one.split('/'), other.split('/'), Vec::new());
+        let mut one = one.split('/');
+        let mut other = other.split('/');
+        let mut common = Vec::new();
         loop {
             match (one.next(), other.next()) {
                 (None, None) => return Some(common.join("/")),

@@ -161,7 +161,8 @@ async fn user_properties_become_prefixed_headers_within_limits() {
     }
     assert!(request.contains(&format!("\r\nhost: {}\r\n", server.address)), "{request}");
 
-    let (many, long) = (vec![("a", "b"); 33], "x".repeat(8 * 1024));
+    let many = vec![("a", "b"); 33];
+    let long = "x".repeat(8 * 1024);
     let asked = server.requests().len();
     for refused in [&many[..], &[("a", &long)], &[("a b", "")], &[("a", "b\r\nx-admin: 1")], &[("a: b\r\nc", "")]] {
         assert_eq!(verdict(refused).await, Ok(AuthenticationResult::Refused), "{refused:?}");

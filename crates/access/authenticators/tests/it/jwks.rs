@@ -74,7 +74,8 @@ async fn an_inline_set_has_keys_of_every_kind_by_their_ids() {
 
 #[tokio::test]
 async fn an_unknown_key_id_triggers_a_rate_limited_refetch() {
-    let (old, new) = (p256(), p256());
+    let old = p256();
+    let new = p256();
     let server = Server::start(Answer::Json(200, set(&[(&old, "old")]))).await;
     let fetching = fetching(server.url("/keys"), Duration::from_secs(3600), Duration::from_millis(200));
     fetching.until_accepted(&token(&old, Some("old"))).await;
@@ -92,7 +93,8 @@ async fn an_unknown_key_id_triggers_a_rate_limited_refetch() {
 async fn the_last_good_key_set_is_kept_and_logins_are_unavailable_before_the_first() {
     let signer = p256();
     let server = Server::start(Answer::Json(500, "{}".into())).await;
-    let (every, apart) = (Duration::from_millis(20), Duration::from_millis(5));
+    let every = Duration::from_millis(20);
+    let apart = Duration::from_millis(5);
     let fetching = fetching(server.url("/"), every, apart);
     let token = token(&signer, Some("a"));
     assert_eq!(fetching.verdict(&token).await, Err(AuthenticatorUnavailable));

@@ -72,7 +72,8 @@ impl Provider {
             "issuer": self.server.url(""), "client_id": "console", "client_secret": "s", "audiences": ["api"],
             "rules": [{"claims": {"groups": "ops"}, "role": "operator"}], "name_claim": "email",
         });
-        let (catalog, entry) = (ResourceCatalog::default(), serde_json::from_value(settings).unwrap());
+        let catalog = ResourceCatalog::default();
+        let entry = serde_json::from_value(settings).unwrap();
         catalog.set::<SsoProviderKind>(SsoProviderKind::compile(vec![("staff".to_owned(), entry)]));
         OpenIdConnect::new(
             catalog.watch(),
@@ -94,7 +95,8 @@ fn outcome(result: Result<Grant, SignInError>) -> &'static str {
 #[tokio::test]
 async fn each_wrong_bearer_token_has_its_cause() {
     let provider = Provider::start().await;
-    let (node, valid) = (provider.node(), provider.token(&json!({})));
+    let node = provider.node();
+    let valid = provider.token(&json!({}));
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", valid.split('.').nth(1).unwrap());
     let claims = provider.claims(&json!({}));
     for (token, expected) in [
@@ -207,7 +209,8 @@ async fn a_callback_needs_the_issuer_if_the_provider_advertises_it() {
 
 #[tokio::test]
 async fn a_wrong_audience_names_those_of_all_providers_of_the_issuer() {
-    let (provider, catalog) = (Provider::start().await, ResourceCatalog::default());
+    let provider = Provider::start().await;
+    let catalog = ResourceCatalog::default();
     let mut entries = Vec::new();
     for (name, audiences) in [("a", json!(["x"])), ("b", json!(["y"])), ("c", json!([]))] {
         let settings = json!({"issuer": provider.server.url(""), "audiences": audiences, "rules": []});

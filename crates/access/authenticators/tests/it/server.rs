@@ -68,10 +68,13 @@ impl Server {
     pub(crate) async fn start(answer: Answer) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (answer, requests) = (Arc::new(Mutex::new(answer)), Arc::<Mutex<Vec<String>>>::default());
+        let answer = Arc::new(Mutex::new(answer));
+        let requests = Arc::<Mutex<Vec<String>>>::default();
         let mut tasks = JoinSet::new();
         let under_way = Arc::<UnderWay>::default();
-        let (shared, noted, counted) = (answer.clone(), requests.clone(), under_way.clone());
+        let shared = answer.clone();
+        let noted = requests.clone();
+        let counted = under_way.clone();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {

@@ -171,7 +171,8 @@ mod tests {
     fn a_permission_is_shared_only_for_the_same_login_address_and_rules() {
         let [login, other] = ["a", "a"].map(|name| Arc::new(Account::new(name, Role::Viewer)));
         let [here, there] = [1_u8, 2].map(|host| SourceAddress::from([10, 0, 0, host]));
-        let (mut batch, deny) = (BatchAdmission::default(), || Err(Problem::FORBIDDEN));
+        let mut batch = BatchAdmission::default();
+        let deny = || Err(Problem::FORBIDDEN);
         assert!(batch.authorize(&login, here, 1, || Ok(())).is_ok());
         for (account, source, version) in [(&other, here, 1), (&other, here, 1), (&login, there, 1), (&login, here, 2)]
         {

@@ -44,7 +44,8 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 pub(crate) async fn handle(worker: &Worker, request: &mut Request) -> Result<Response<Body>, Problem> {
     body::ignore(request).await?;
-    let (max, every) = (worker.client_id_bytes_max, worker.heartbeat);
+    let max = worker.client_id_bytes_max;
+    let every = worker.heartbeat;
     // Invalid parameters are reported after authentication.
     let parameters = Parameters::parse(request.uri().query(), KNOWN_PARAMETERS, true);
     let kinds = parameters.and_then(|parameters| parse_kinds(&parameters)).unwrap_or_else(|_| DEFAULT_KINDS.to_vec());
@@ -125,7 +126,8 @@ fn parse_kinds(parameters: &Parameters<'_>) -> Result<Vec<EventKind>, BadParamet
 
 fn parse_filter(parameters: &Parameters<'_>, client_id_bytes_max: usize) -> Result<EventFilter, BadParameter> {
     let client_id = parameters.get("client_id").map(|text| parse_client_id(text, client_id_bytes_max));
-    let (kinds, fleet) = (parse_kinds(parameters)?, parameters.get("fleet").map(str::to_owned));
+    let kinds = parse_kinds(parameters)?;
+    let fleet = parameters.get("fleet").map(str::to_owned);
     if fleet.is_some() && !kinds.iter().all(|kind| kind.is_alert()) {
         return Err(BadParameter::Invalid(FLEET_ERROR));
     }

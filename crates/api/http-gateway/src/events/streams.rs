@@ -121,7 +121,8 @@ mod tests {
     fn an_unread_stream_is_evicted_for_a_new_one() {
         let streams = StreamPool::new(2);
         let begin = Instant::now();
-        let (first, second) = (streams.try_acquire(begin).unwrap(), streams.try_acquire(begin).unwrap());
+        let first = streams.try_acquire(begin).unwrap();
+        let second = streams.try_acquire(begin).unwrap();
         let later = begin + IDLE_TIMEOUT - Duration::from_millis(1);
         assert!(streams.try_acquire(later).is_none());
         assert!(first.touch(later));

@@ -58,7 +58,8 @@ async fn for_each_chunk(
     if declared_length(request.head().headers()).is_some_and(|length| length > bytes_max as u64) {
         return Err(too_large);
     }
-    let (began, mut bytes) = (Instant::now(), 0_usize);
+    let began = Instant::now();
+    let mut bytes = 0_usize;
     while let Some(chunk) =
         timeout(chunk_timeout(began.elapsed(), bytes), payload.next()).await.map_err(|_| Problem::BODY_TOO_SLOW)?
     {

@@ -101,7 +101,9 @@ impl PeerCertificate {
             Some(account) => account,
             None => {
                 let certificate = Some(self.accepted_certificate()?);
-                let (username, password, user_properties) = (None, None, &[][..]);
+                let username = None;
+                let password = None;
+                let user_properties = &[][..];
                 let presented = PresentedCredentials {
                     client_id,
                     username,

@@ -86,7 +86,8 @@ impl<'a> AuditFilter<'a> {
             return Err(BadParameter::Invalid(EMPTY_ERROR));
         }
         let time = |name| given.number(name, 0..=u64::MAX, TIME_ERROR);
-        let (since, until) = (time("since")?.unwrap_or(0), time("until")?.unwrap_or(u64::MAX));
+        let since = time("since")?.unwrap_or(0);
+        let until = time("until")?.unwrap_or(u64::MAX);
         if UNIX_SECONDS.contains(&since) || UNIX_SECONDS.contains(&until) {
             return Err(BadParameter::Invalid(TIME_ERROR));
         }
@@ -118,7 +119,8 @@ impl<'a> AuditFilter<'a> {
     pub(super) fn spans_dropped_records(&self, audit: &VecDeque<AuditRecord>, next: Option<u64>) -> bool {
         let (after, before) =
             if self.after.is_some() { (self.after, next.or(self.before)) } else { (next, self.before) };
-        let (after, before) = (after.unwrap_or(0), before.unwrap_or(u64::MAX));
+        let after = after.unwrap_or(0);
+        let before = before.unwrap_or(u64::MAX);
         let kept = audit.iter().map(|record| (record.number, record.at.unix_ms()));
         once((0_u64, 0_u64)).chain(kept.clone()).zip(kept).any(|((low, from_ms), (high, to_ms))| {
             high.min(before).saturating_sub(low.max(after)) > 1 && from_ms < self.times.end && to_ms >= self.times.start

@@ -115,7 +115,8 @@ pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) ->
     rule.validate().map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_block_rule", policy_error_detail(&error)))
     })?;
-    let (now, caller) = (call.deps.access.now(), &call.caller);
+    let now = call.deps.access.now();
+    let caller = &call.caller;
     if CompiledBlockRules::new([&rule]).find_blocking_rule(None, caller.name(), caller.address(), now).is_some() {
         return Err(Problem::RULE_BLOCKS_CALLER);
     }

@@ -45,7 +45,8 @@ pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let (after, authority) = (parameters.get("after").unwrap_or_default(), parameters.get("authority"));
+    let after = parameters.get("after").unwrap_or_default();
+    let authority = parameters.get("authority");
     let wanted = parameters.get("state");
     let page = call.read_state(|state| {
         let all = state.access().certificates().range::<str, _>((Excluded(after), Unbounded));

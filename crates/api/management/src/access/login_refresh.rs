@@ -68,11 +68,14 @@ async fn wait(clients: &dyn ClientControl, id: u64) -> Option<RefreshProgress> {
 async fn respond(call: &Call<'_>, id: u64) -> Result<Response<Bytes>, Problem> {
     let progress = call.in_runtime(wait(&*call.deps.clients, id)).await.ok_or(UNKNOWN)?;
     let RefreshCounts { unchanged, changed, revoked, deferred, failed } = progress.counts;
-    let (names, finished) = (NodeNames::new(call), !progress.is_running);
+    let names = NodeNames::new(call);
+    let finished = !progress.is_running;
     let silent = progress.unresponsive.iter().map(|node| format!("{} did not respond", names.node_name(Some(*node))));
     let causes: Vec<String> = progress.error.iter().cloned().chain(silent).collect();
     if finished && !causes.is_empty() {
-        let (causes, done, advice) = (causes.join("; "), unchanged + changed + revoked, INCOMPLETE.detail());
+        let causes = causes.join("; ");
+        let done = unchanged + changed + revoked;
+        let advice = INCOMPLETE.detail();
         return Ok(INCOMPLETE.response_with_detail(&format!("{causes} ({done} refreshed, {failed} failed); {advice}")));
     }
     let status = if finished { StatusCode::OK } else { StatusCode::ACCEPTED };

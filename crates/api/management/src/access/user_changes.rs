@@ -51,7 +51,8 @@ pub(crate) fn validate(username: &str, role: Role) -> Result<(), Problem> {
 
 /// Returns the change that stores the SCRAM-SHA-256 keys for a new password, or `None` if no keys were derived.
 fn scram_keys_change(username: &str, hashed: &HashedPassword) -> Option<ManagedChange> {
-    let (username, password_hash) = (username.to_owned(), PasswordHash(hashed.hash.clone()));
+    let username = username.to_owned();
+    let password_hash = PasswordHash(hashed.hash.clone());
     hashed.scram_keys.clone().map(|keys| ManagedChange::SetScramKeys { username, password_hash, keys })
 }
 

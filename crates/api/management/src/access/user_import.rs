@@ -73,7 +73,9 @@ pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Res
 
 /// Returns a report in which every user is still `invalid`, and the users that passed validation.
 fn validate_all(users: Vec<api::GivenImportedUser>) -> (Vec<api::ImportedUser>, Vec<Candidate>) {
-    let (mut report, mut candidates, mut names) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut report = Vec::new();
+    let mut candidates = Vec::new();
+    let mut names = HashSet::new();
     for (index, given) in users.into_iter().enumerate() {
         let username = given.username.clone();
         let secret = match names.insert(username.clone()) {
@@ -110,7 +112,8 @@ async fn store(
     replace: bool,
     report: &mut [api::ImportedUser],
 ) -> Result<(), Problem> {
-    let (mut indexes, mut users) = (Vec::new(), Vec::new());
+    let mut indexes = Vec::new();
+    let mut users = Vec::new();
     for Candidate { index, username, secret } in candidates {
         let (hash, scram_keys) = match secret {
             Secret::Hashed(hash) => (hash, None),
@@ -152,5 +155,6 @@ fn set_result(user: &mut api::ImportedUser, result: UserImportResult) {
         UserImportResult::Exists(role) => ("exists", Some(role)),
         UserImportResult::Deleted => ("deleted", None),
     };
-    (user.result, user.role) = (name.to_owned(), role.map(Into::into));
+    user.result = name.to_owned();
+    user.role = role.map(Into::into);
 }

@@ -52,7 +52,8 @@ impl<'a> Draft<'a> {
 
     /// Returns true if the resource changes. Limits and references are checked here, before a test is sent.
     pub(super) fn put<K: ResourceKind>(&mut self, name: &str, body: Value) -> Result<bool, DetailedProblem> {
-        let (kind, key) = (DynResourceKind::of::<K>(), ResourceKey::new(K::PATH, name));
+        let kind = DynResourceKind::of::<K>();
+        let key = ResourceKey::new(K::PATH, name);
         let preview = ResourceOperations::new(self.call, &kind).preview_put(name, body);
         let (content, warning) = preview.map_err(|error| DetailedProblem::of(error, &kind, name))?;
         if let Some(missing) = content.uses.iter().find(|used| self.after.get(used).is_none()) {
@@ -90,7 +91,8 @@ impl<'a> Draft<'a> {
 
     /// Returns true if the sink changes. An existing rule is kept, because its user may have edited the statement.
     pub(super) fn put_webhook(&mut self, webhook: &GivenWebhook) -> Result<bool, DetailedProblem> {
-        let (name, [sink, rule]) = (self.name, parts::keys(self.name));
+        let name = self.name;
+        let [sink, rule] = parts::keys(self.name);
         for key in [&sink, &rule] {
             if self.before.get(key).is_some() && !parts::is_part(&self.before, key) {
                 let detail = format!("{key} already exists and is not a webhook; give the alert rule another name");

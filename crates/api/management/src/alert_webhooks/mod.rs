@@ -47,7 +47,8 @@ pub(crate) fn reject_leftovers(resources: &Resources, report: &mut ManifestPlan)
     responses((status = 200, description = "success", body = AlertWebhooks)),
 )]
 pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, DetailedProblem> {
-    let (kind, resources) = (DynResourceKind::of::<SinkKind>(), call.read_state(|state| state.resources().clone())?);
+    let kind = DynResourceKind::of::<SinkKind>();
+    let resources = call.read_state(|state| state.resources().clone())?;
     let sinks = ResourceOperations::new(call, &kind).list().map_err(|error| DetailedProblem::of(error, &kind, ""))?;
     let webhooks = sinks.into_iter().filter(|sink| has_webhook(&resources, &sink.body.name)).map(|sink| {
         let url = sink.body.fields.get("url").and_then(Value::as_str).unwrap_or_default().to_owned();

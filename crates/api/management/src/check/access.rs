@@ -18,7 +18,8 @@ const TRUST_WITHDRAWN: &str = "devices that depend on it lose their access; if y
 
 pub(super) fn of(changes: &ChangeSet) -> Vec<ChangeFinding> {
     let mut findings: Vec<_> = changes.roles.iter().map(|(name, roles)| of_role(name, *roles)).collect();
-    let (before, after) = (changes.block_rule.before.as_ref(), changes.block_rule.after.as_ref());
+    let before = changes.block_rule.before.as_ref();
+    let after = changes.block_rule.after.as_ref();
     findings.extend(before.and_then(|before| of_lifted_block(before, after)));
     if let Some(rule) = after {
         let texts = [("include", &rule.include)].into_iter().chain(rule.excludes.iter().map(|one| ("excludes", one)));

@@ -99,13 +99,16 @@ pub(super) async fn of_deleted_users(live: &Live, changes: &ChangeSet) -> Vec<Ch
 
 pub(super) async fn of_block_rule(live: &Live, changes: &ChangeSet) -> Vec<ChangeFinding> {
     let Some(rule) = &changes.block_rule.after else { return Vec::new() };
-    let (mut filter, prefix) = (ClientFilter::default(), literal_prefix(&rule.include).to_owned());
+    let mut filter = ClientFilter::default();
+    let prefix = literal_prefix(&rule.include).to_owned();
     match rule.kind {
         BlockKind::ClientId => filter.prefix = prefix,
         BlockKind::Username if prefix == rule.include => filter.username = Some(prefix),
         BlockKind::Username | BlockKind::Address => {}
     }
-    let (compiled, mut online, mut offline) = (CompiledBlockRules::new([rule]), Tally::default(), Tally::default());
+    let compiled = CompiledBlockRules::new([rule]);
+    let mut online = Tally::default();
+    let mut offline = Tally::default();
     let all = visit_clients(live, filter, |FoundClient { summary, address }| {
         let ip = ip_of(&address);
         if compiled
@@ -153,7 +156,8 @@ async fn count_suspended(live: &Live, username: &str) -> Option<u64> {
     })
     .await?;
     let [before, after] = [AccountRole::Viewer, AccountRole::Client].map(|role| Account::new(username, role));
-    let (mut count, mut next) = (0_u64, None);
+    let mut count = 0_u64;
+    let mut next = None;
     let _slot = live.query(live.search_slots.acquire()).await?;
     loop {
         let search = SubscriptionSearch { text: SearchText::new("$"), ..SubscriptionSearch::default() };
@@ -192,7 +196,8 @@ async fn visit_pages<R, E, F: Future<Output = Result<SearchPage<R>, E>>>(
     search: impl Fn(Window) -> F,
     mut visit: impl FnMut(R),
 ) -> Option<()> {
-    let (_slot, mut after) = (live.query(live.search_slots.acquire()).await?, None);
+    let _slot = live.query(live.search_slots.acquire()).await?;
+    let mut after = None;
     loop {
         let page = live.query(search(Window::new(false, after, PAGE_ROWS))).await?;
         page.rows.into_iter().for_each(&mut visit);

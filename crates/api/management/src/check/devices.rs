@@ -134,7 +134,8 @@ impl Search<'_> {
     }
 
     async fn scan_identities(&mut self, goal: &Goal, prefix: &str, partition: PartitionId) -> Option<()> {
-        let (live, prefix) = (self.live, prefix.to_owned());
+        let live = self.live;
+        let prefix = prefix.to_owned();
         let mut query = IdentityPageQuery { prefix, after: String::new(), skip: 0, limit: PAGE_ROWS.into() };
         let mut has_more = true;
         while has_more && self.lacks(goal) {

@@ -19,7 +19,8 @@ pub(crate) fn attach<B>(response: &mut Response<B>, findings: &[ChangeFinding]) 
 }
 
 fn encode(findings: &[ChangeFinding]) -> String {
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     for item in findings.iter().map(to_ascii) {
         bytes += item.len() + 1;
         if bytes > FINDINGS_BYTES_MAX {

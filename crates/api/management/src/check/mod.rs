@@ -63,7 +63,8 @@ impl Live {
 
 /// Runs on the node's runtime, because the caller's thread also answers probes.
 pub(crate) async fn run(worker: &Worker, changes: ChangeSet, timeout: Duration) -> Report {
-    let (deps, search_slots) = (worker.deps.clone(), worker.search_slots.clone());
+    let deps = worker.deps.clone();
+    let search_slots = worker.search_slots.clone();
     let live = Live { deps, search_slots, deadline: Instant::now() + timeout };
     let mut task = JoinSet::new();
     task.spawn_on(report(live, Arc::new(changes)), &worker.deps.runtime);

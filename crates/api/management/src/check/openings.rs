@@ -18,8 +18,10 @@ pub(super) fn of(before: &[Policy], after: &[Policy]) -> Vec<ChangeFinding> {
     let denies = before.iter().enumerate().filter(|(_, old)| old.effect == Effect::Deny);
     let mut findings: Vec<_> = denies.filter_map(|(at, old)| of_deny(old, successors.get(&at).copied())).collect();
     // The deny policies that follow the current one, the nearest last, each with its old position.
-    let (mut later_denies, mut earliest) = (Vec::<(usize, &Policy)>::new(), usize::MAX);
-    let (mut of_allows, mut budget) = (Vec::new(), COMPARISONS_MAX);
+    let mut later_denies = Vec::<(usize, &Policy)>::new();
+    let mut earliest = usize::MAX;
+    let mut of_allows = Vec::new();
+    let mut budget = COMPARISONS_MAX;
     for (policy, origin) in after.iter().zip(origins).rev() {
         if policy.effect == Effect::Deny {
             later_denies.extend(origin.map(|at| (at, policy)));
@@ -50,7 +52,8 @@ fn origins(before: &[Policy], after: &[Policy]) -> Vec<Option<usize>> {
         |policy| Policy { name: String::new(), ..policy.clone() },
         |policy| Policy { name: policy.name.clone(), effect: policy.effect, ..Policy::end_of_list() },
     ];
-    let (mut origins, mut is_taken) = (vec![None; after.len()], vec![false; before.len()]);
+    let mut origins = vec![None; after.len()];
+    let mut is_taken = vec![false; before.len()];
     for key in keys {
         let mut free = HashMap::<Policy, Vec<usize>>::new();
         for (at, old) in before.iter().enumerate().rev().filter(|(at, _)| !is_taken[*at]) {
@@ -137,7 +140,8 @@ fn texts_overlap(a: &str, b: &str) -> bool {
 }
 
 fn topics_overlap(a: &str, b: &str) -> bool {
-    let (mut a, mut b) = (a.split('/'), b.split('/'));
+    let mut a = a.split('/');
+    let mut b = b.split('/');
     loop {
         match (a.next(), b.next()) {
             (None, None) | (Some("#" | "*"), _) | (_, Some("#" | "*")) => return true,

@@ -39,7 +39,8 @@ pub(super) fn body_of(resources: &Resources, key: &ResourceKey) -> Option<Value>
 
 pub(super) fn of_settings(changes: &ChangeSet) -> Vec<ChangeFinding> {
     let after = &changes.resources.after;
-    let (snapshot, mut findings) = (ResourceSnapshot::new(after.clone()), Vec::new());
+    let snapshot = ResourceSnapshot::new(after.clone());
+    let mut findings = Vec::new();
     for key in &changes.resource_keys {
         findings.extend(of_stopped_rule(changes, key));
         let Some((kind, stored)) = DynResourceKind::find(&key.kind).zip(after.get(key)) else { continue };

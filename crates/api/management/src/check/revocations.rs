@@ -113,7 +113,8 @@ async fn disconnected(
     difference: RevocationList,
 ) -> Vec<ChangeFinding> {
     // Another node may be behind a proxy even if this one is not.
-    let (id, mut names) = (&list.id, RevocationList::default());
+    let id = &list.id;
+    let mut names = RevocationList::default();
     live.deps.access.inspect_state(&mut |state| names = proxy_names_blocked_with(state, list));
     let (mut impact, behind_proxy) = tokio::join!(impact_on_all_keys(live, reach, difference), impact_of(live, names));
     impact.total.merge(behind_proxy.total);

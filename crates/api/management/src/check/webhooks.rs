@@ -15,13 +15,15 @@ use std::collections::BTreeSet;
 
 /// Returns the names of the webhooks that the changes touch and keep.
 fn touched(changes: &ChangeSet) -> BTreeSet<&String> {
-    let (after, kinds) = (&changes.resources.after, [AlertRuleKind::PATH, RuleKind::PATH, SinkKind::PATH]);
+    let after = &changes.resources.after;
+    let kinds = [AlertRuleKind::PATH, RuleKind::PATH, SinkKind::PATH];
     let keys = changes.resource_keys.iter().filter(|key| kinds.contains(&key.kind.as_str()));
     keys.map(|key| &key.name).filter(|name| has_webhook(after, name)).collect()
 }
 
 pub(super) fn of(changes: &ChangeSet) -> Vec<ChangeFinding> {
-    let (after, names) = (&changes.resources.after, touched(changes));
+    let after = &changes.resources.after;
+    let names = touched(changes);
     names.into_iter().flat_map(|name| [of_inactive(after, name), of_removed_headers(changes, name)]).flatten().collect()
 }
 
@@ -41,7 +43,8 @@ fn of_removed_headers(changes: &ChangeSet, name: &str) -> Option<ChangeFinding> 
     let headers = |resources: &Resources| -> Option<BTreeSet<String>> {
         Some(body_of(resources, &key)?["headers"].as_object()?.keys().map(|name| name.to_ascii_lowercase()).collect())
     };
-    let (before, after) = (headers(&changes.resources.before)?, headers(&changes.resources.after)?);
+    let before = headers(&changes.resources.before)?;
+    let after = headers(&changes.resources.after)?;
     let count = before.difference(&after).count();
     let message = format!("the stored headers that are not given again ({count}) are removed");
     (count > 0 && !after.is_empty()).then(|| about(&key, "secrets_not_kept", message).in_field("headers"))

@@ -9,7 +9,8 @@ pub(super) fn lost_messages(losses: &[ClientLoss]) -> Vec<Finding> {
     let mut sums = BTreeMap::<&str, (u64, u64)>::new();
     for loss in losses {
         let (count, at_ms) = sums.entry(&loss.reason).or_default();
-        (*count, *at_ms) = (count.saturating_add(loss.count), loss.at_ms.max(*at_ms));
+        *count = count.saturating_add(loss.count);
+        *at_ms = loss.at_ms.max(*at_ms);
     }
     let finding = |(name, (count, at_ms))| {
         let message = match LossReason::ALL.into_iter().find(|reason| reason.name() == name) {

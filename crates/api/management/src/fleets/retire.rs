@@ -47,7 +47,8 @@ pub(crate) async fn post(call: &Call<'_>, request: &mut Request, name: &str) -> 
 async fn retire_listed(call: &Call<'_>, name: &str, mut ids: Vec<ClientId>) -> Result<RetiredDevices, Problem> {
     ids.sort_unstable();
     ids.dedup();
-    let (fleets, mut result) = (&call.deps.fleets, RetiredDevices::default());
+    let fleets = &call.deps.fleets;
+    let mut result = RetiredDevices::default();
     let retired = retry(call, || fleets.retire(name, Retirement::Listed(ids.clone()))).await?;
     if retired == ids.len() as u64 {
         return Ok(RetiredDevices { retired, ..result });

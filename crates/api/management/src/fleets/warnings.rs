@@ -43,7 +43,8 @@ fn not_checked(kind: &str) -> ResourceWarning {
 }
 
 async fn unmatched(call: &Call<'_>, name: &str, selector: Option<Selector>) -> Option<Selector> {
-    let (fleets, name) = (call.deps.fleets.clone(), name.to_owned());
+    let fleets = call.deps.fleets.clone();
+    let name = name.to_owned();
     let scan = call.worker.scan_fleets(async move { fleets.unmatched(&name, selector).await.ok() });
     tokio::time::timeout(CHECK_TIMEOUT, scan).await.ok()?.ok().flatten()
 }

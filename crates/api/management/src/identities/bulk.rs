@@ -165,7 +165,8 @@ impl Import<'_> {
         batch: &Changes,
         previewed: Vec<IdentityOutcome>,
     ) -> Result<Vec<IdentityOutcome>, Problem> {
-        let (call, store) = (self.call, &self.call.deps.identities);
+        let call = self.call;
+        let store = &self.call.deps.identities;
         let (mut outcomes, is_retry) = with_retries(|| call.in_runtime(store.change(batch.to_vec()))).await?;
         if is_retry && previewed.is_empty() {
             self.totals.warnings = vec![UNCERTAIN_COUNTS.to_owned()];

@@ -29,7 +29,8 @@ fn query(
     filter: impl Fn(&Record) -> bool + Send + Sync + 'static,
 ) -> Result<HistoryQuery, Problem> {
     let time = |name| parameters.number(name, 0..=u64::MAX, "from and to must be Unix times in milliseconds");
-    let (from_ms, to_ms) = (time("from")?.unwrap_or(0), time("to")?.unwrap_or(u64::MAX));
+    let from_ms = time("from")?.unwrap_or(0);
+    let to_ms = time("to")?.unwrap_or(u64::MAX);
     if from_ms > to_ms {
         return Err(Problem::invalid("invalid_time_range", "from is later than to"));
     }

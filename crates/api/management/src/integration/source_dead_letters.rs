@@ -30,7 +30,8 @@ fn view(SourceDeadLetter { failed_at_ms, reason, record, is_truncated }: SourceD
 pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let unknown = "unknown query parameter; valid parameters are cursor and limit";
     let parameters = Parameters::parse_known(call.query.as_deref(), &["cursor", "limit"], unknown)?;
-    let (cursor, limit) = (parameters.get("cursor"), limit(&parameters)?);
+    let cursor = parameters.get("cursor");
+    let limit = limit(&parameters)?;
     let page = run(call, call.deps.integration.source_dead_letters(name, cursor, limit)).await?;
     let dead_letters = page.items.into_iter().map(view).collect();
     Ok(json(StatusCode::OK, &api::SourceDeadLetters { dead_letters, next: page.next }))

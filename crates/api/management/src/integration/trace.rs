@@ -34,7 +34,8 @@ pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Pr
     let mut silent: BTreeMap<_, _> =
         membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
     silent.retain(|_, name| *name != membership.local_node_name().0);
-    let (mut by_client, mut incomplete) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    let mut by_client = BTreeMap::<_, Vec<_>>::new();
+    let mut incomplete = Vec::new();
     for (node, trace) in traces {
         let Some(trace) = trace else { continue };
         let name = node

@@ -22,7 +22,8 @@ pub(super) async fn read_body<T: DeserializeOwned + Send + 'static>(
     let bytes = body::read(request, BODY_BYTES_MAX, too_large).await?;
     offload(call, move || serde_json::from_slice::<T>(body::strip_bom(&bytes))).await?.map_err(|error| {
         // The error's own message may quote a secret.
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         let detail = format!("the body does not match its schema in openapi.json at line {line}, column {column}");
         DetailedProblem::new(Problem::BAD_JSON, detail)
     })

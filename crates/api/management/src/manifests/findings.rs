@@ -29,7 +29,8 @@ pub(super) async fn check(
 }
 
 fn change_set(state: &ClusterState, plan: &Plan, given: &GivenManifest) -> ChangeSet {
-    let (mut set, mut has_policies) = (ChangeSet::new(state), plan.policies.is_some());
+    let mut set = ChangeSet::new(state);
+    let mut has_policies = plan.policies.is_some();
     for entry in &given.manifest.entries {
         match entry.section.as_str() {
             POLICIES => has_policies = true,

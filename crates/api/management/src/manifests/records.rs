@@ -37,7 +37,8 @@ pub(super) async fn reject_stuck(call: &Call<'_>, report: &mut ManifestPlan) -> 
 
 /// Waits until the sinks are empty and have received nothing for one interval.
 pub(super) async fn await_delivery(call: &Call<'_>, sinks: &[&ChangeTarget]) -> Result<(), DetailedProblem> {
-    let (deadline, mut previous) = (Instant::now() + DRAIN_TIMEOUT, vec![None; sinks.len()]);
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    let mut previous = vec![None; sinks.len()];
     loop {
         let mut busy = None;
         for (sink, previous) in sinks.iter().zip(&mut previous) {

@@ -51,7 +51,8 @@ pub(crate) async fn check_passwords(
     users.iter().try_for_each(|user| check_password_length(&user.password))?;
     catch_up(call).await?;
     audit_comparison(call, &names).await?;
-    let (started, mut result) = (Instant::now(), api::PasswordChecks::default());
+    let started = Instant::now();
+    let mut result = api::PasswordChecks::default();
     for chunk in users.chunks(CHECKS_IN_FLIGHT_MAX) {
         let different = try_join_all(chunk.iter().map(|user| compare(call, user))).await?;
         result.different.extend(different.into_iter().flatten());

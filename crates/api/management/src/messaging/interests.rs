@@ -92,7 +92,9 @@ pub(crate) async fn shared_groups(call: &Call<'_>) -> Result<Response<Bytes>, Pr
 fn shared_group(interest: Interest, names: &NodeNames) -> Option<SharedGroup> {
     let (whole, condition_id) = split_share_key(&interest.filter);
     let (group, filter) = split_shared(&whole)?;
-    let (group, filter, condition_id) = (group.to_owned(), filter.to_owned(), condition_id.map(str::to_owned));
+    let group = group.to_owned();
+    let filter = filter.to_owned();
+    let condition_id = condition_id.map(str::to_owned);
     let more_members = interest.more_members;
     let mut members = Vec::new();
     for at in interest.nodes {

@@ -35,7 +35,8 @@ pub(crate) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Re
     let given: GivenMessage =
         serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(BODY_ERROR))?;
     let from = operator_publisher(call, given.client_id.as_deref())?;
-    let (dry_run, message) = (given.dry_run, into_message(given)?);
+    let dry_run = given.dry_run;
+    let message = into_message(given)?;
     validate_topic(&message.topic, changes.publish)?;
     if message.payload.len() > most {
         return Err(Problem::PAYLOAD_TOO_LARGE);

@@ -86,7 +86,8 @@ pub(crate) async fn clear(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     };
     call.record_audit(AuditAction::DeleteRetained, filter, &detail).await?;
     let interrupted = |_: Problem| Problem::not_applied(true).with_detail(INTERRUPTED_ERROR);
-    let (started, mut deleted) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut deleted = 0;
     loop {
         let page = read_page(call, selection, from, CLEAR_BATCH_MAX).await.map_err(interrupted)?;
         try_join_all(page.messages.into_iter().map(|one| clear_topic(call, one.message.topic)))

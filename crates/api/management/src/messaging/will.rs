@@ -9,7 +9,8 @@ use rollcall_presence::PendingWill;
 use std::pin::pin;
 
 pub(crate) fn will_response(pending: PendingWill) -> Will {
-    let (delay_s, due_at) = (pending.will.delay_s, pending.due.map(|due| due.0));
+    let delay_s = pending.will.delay_s;
+    let due_at = pending.due.map(|due| due.0);
     Will { message: message_response(pending.will.message), delay_s, due_at }
 }
 

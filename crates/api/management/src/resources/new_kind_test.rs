@@ -91,7 +91,9 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        let (id, name, directory) = (NodeId(1), NodeName("n1".into()), DirectoryId([1; 16]));
+        let id = NodeId(1);
+        let name = NodeName("n1".into());
+        let directory = DirectoryId([1; 16]);
         let bootstrap = ClusterBootstrap {
             cluster_id: String::new(),
             name: "main".into(),
@@ -220,7 +222,8 @@ fn a_write_that_keeps_a_secret_still_honours_its_precondition() {
 #[test]
 fn a_write_keeps_the_newest_secret_despite_a_lagging_node_or_a_concurrent_write() {
     let node = Node::new();
-    let (compiled, before) = (node.catalog.watch::<WebhookKind>(), node.state.lock().clone());
+    let compiled = node.catalog.watch::<WebhookKind>();
+    let before = node.state.lock().clone();
     let omitted = json!({"url": "http://b", "auth": {}});
     node.put("a", WebhookKind::example()).unwrap();
     *node.stale.lock() = Some(before);

@@ -74,7 +74,9 @@ fn resource_schema(kind: &DynResourceKind) -> Value {
 /// Gives each alternative a complete schema with its own name, such as `KafkaSink`, from which generators make a class.
 fn named_schemas(name: &str, schema: Value) -> Vec<(String, Value)> {
     let Some(alternatives) = schema["oneOf"].as_array() else { return vec![(name.to_owned(), schema)] };
-    let (mut named, mut references, mut mapping) = (Vec::new(), Vec::new(), Map::new());
+    let mut named = Vec::new();
+    let mut references = Vec::new();
+    let mut mapping = Map::new();
     for alternative in alternatives {
         let type_name = alternative["title"].as_str().unwrap_or_default();
         let variant = format!("{}{name}", pascal_case(type_name));

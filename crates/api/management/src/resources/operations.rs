@@ -74,7 +74,8 @@ pub(crate) struct ResourceOperations<'a> {
 
 impl<'a> ResourceOperations<'a> {
     pub(crate) fn new(call: &'a Call<'_>, kind: &'a DynResourceKind) -> Self {
-        let (caller, source) = (call.caller.account(), call.caller.source());
+        let caller = call.caller.account();
+        let source = call.caller.source();
         ResourceOperations { kind, access: &*call.deps.access, caller, source, review: Some(&call.review) }
     }
 
@@ -215,7 +216,8 @@ impl<'a> ResourceOperations<'a> {
     pub(crate) async fn submit(&self, only_if: Condition, change: ManagedChange) -> Result<(), ResourceError> {
         // A leader of an earlier release cannot decode the change, so the request would time out instead of failing.
         self.require_format(change.format_version())?;
-        let (requested_by, source) = (self.caller.username.clone(), self.source.to_owned());
+        let requested_by = self.caller.username.clone();
+        let source = self.source.to_owned();
         let request = AccessChangeRequest { requested_by, source, only_if, change };
         let outcome = match self.review {
             Some(review) => review.commit(request).await,

@@ -99,6 +99,7 @@ fn shorten(detail: String) -> String {
     if detail.len() <= DETAIL_BYTES_MAX {
         return detail;
     }
-    let (head, tail) = (detail.floor_char_boundary(KEPT_BYTES), detail.ceil_char_boundary(detail.len() - KEPT_BYTES));
+    let head = detail.floor_char_boundary(KEPT_BYTES);
+    let tail = detail.ceil_char_boundary(detail.len() - KEPT_BYTES);
     format!("{}{ELLIPSIS}{}", &detail[..head], &detail[tail..])
 }

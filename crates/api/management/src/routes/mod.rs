@@ -182,7 +182,8 @@ mod tests {
         for kind in RESOURCE_KINDS {
             let is_taken = table::fixed_routes().iter().any(|route| match_path(&route.path, kind.path).is_some());
             assert!(!is_taken && RESOURCE_KINDS.iter().filter(|other| other.path == kind.path).count() == 1);
-            let (path, pattern) = (format!("{}/a%2Eb", kind.path), format!("{}/{{name}}", kind.path));
+            let path = format!("{}/a%2Eb", kind.path);
+            let pattern = format!("{}/{{name}}", kind.path);
             assert_eq!(matched(&Method::GET, &path).unwrap(), [pattern.as_str(), "a.b", ""]);
             assert_eq!(required_role(&Method::GET, &path), Ok(kind.read_role));
             assert_eq!(required_role(&Method::PUT, &path), Ok(kind.write_role));

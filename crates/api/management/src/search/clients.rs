@@ -56,7 +56,9 @@ const ADDRESS_ERROR: BadParameter =
 pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let given = Parameters::parse_known(call.query.as_deref(), PARAMETERS, PARAMETER_ERROR)?;
     let names = NodeNames::new(call);
-    let (search, window, queries) = (criteria(&given, &names)?, window(&given)?, call.deps.queries.clone());
+    let search = criteria(&given, &names)?;
+    let window = window(&given)?;
+    let queries = call.deps.queries.clone();
     let page = run(call, async move { queries.search_clients(search, window).await }).await??;
     let clients = page.rows.into_iter().map(|found| row(found, &names)).collect();
     Ok(json(StatusCode::OK, &api::FoundClients { clients, total: page.total, next: cursor(&given, page.next) }))

@@ -46,7 +46,8 @@ pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         connected: choice(given.get("connected"), BOOLEANS, "connected must be true or false")?,
         sort: choice(given.get("sort"), SORTS, SORT_ERROR)?.unwrap_or_default(),
     };
-    let (window, diagnostics) = (window(&given)?, call.deps.diagnostics.clone());
+    let window = window(&given)?;
+    let diagnostics = call.deps.diagnostics.clone();
     let page = run(call, async move { diagnostics.search_sessions(search, window).await }).await??;
     let sessions = page.rows.into_iter().map(session_response).collect();
     Ok(json(StatusCode::OK, &FoundSessions { sessions, total: page.total, next: cursor(&given, page.next) }))

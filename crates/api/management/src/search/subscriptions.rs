@@ -51,7 +51,8 @@ pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         topic: given.get("topic").map(str::to_owned),
         sort: choice(given.get("sort"), SORTS, "sort must be filter or client_id")?.unwrap_or_default(),
     };
-    let (window, diagnostics) = (window(&given)?, call.deps.diagnostics.clone());
+    let window = window(&given)?;
+    let diagnostics = call.deps.diagnostics.clone();
     let NodeSearchResult { page, unresponsive_nodes } =
         run(call, async move { diagnostics.search_subscriptions(search, window).await }).await??;
     let names = NodeNames::new(call);
@@ -85,7 +86,8 @@ pub(crate) async fn find(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
 pub(crate) async fn slow(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let given = Parameters::parse_known(call.query.as_deref(), SLOW_PARAMETERS, SLOW_PARAMETER_ERROR)?;
     let delay_ms = given.number("min_delay_ms", 1..=u64::MAX, "min_delay_ms must be a positive integer")?;
-    let (delay_ms, limit) = (delay_ms.unwrap_or(MIN_DELAY_MS_DEFAULT), limit(&given)?);
+    let delay_ms = delay_ms.unwrap_or(MIN_DELAY_MS_DEFAULT);
+    let limit = limit(&given)?;
     let diagnostics = call.deps.diagnostics.clone();
     let NodeSearchResult { page, unresponsive_nodes } =
         run(call, async move { diagnostics.delayed_subscribers(delay_ms, limit).await }).await?;

@@ -79,7 +79,8 @@ impl Owner {
 
 /// Returns the attributes of a new object. They are validated here, because they are stored after the object.
 pub(super) fn new_attributes(context: &Context<'_>, object: &str, remark: String) -> Result<Attributes, ApiError> {
-    let (id, now) = (Some(rand::random_range(1..1 << ID_BITS)), Some(context.now_ms()));
+    let id = Some(rand::random_range(1..1 << ID_BITS));
+    let now = Some(context.now_ms());
     validated(Attributes { object: object.to_owned(), id, priority: None, remark, created_at: now, updated_at: now })
 }
 

@@ -148,7 +148,8 @@ pub(super) async fn list_authorities(context: &Context<'_>, _: &Parameters) -> A
 }
 
 pub(super) async fn register_device(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (pem, authority) = (parameters.text("DeviceCertificate")?, Kind::Authority.find(context, parameters)?);
+    let pem = parameters.text("DeviceCertificate")?;
+    let authority = Kind::Authority.find(context, parameters)?;
     let signer = context.read(|state| state.access().authorities().get(&authority).map(|one| one.der.clone()))?;
     if !parse_uploaded_certificate(&pem).zip(signer).is_some_and(|(device, signer)| is_signed_by(&device.der, &signer))
     {
@@ -188,8 +189,8 @@ pub(super) async fn describe_device(context: &Context<'_>, parameters: &Paramete
 }
 
 pub(super) async fn list_devices(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (filters, paging) =
-        (parameters.filters(&["ClientId", "CaSn", "DeviceCertificateSn", "Status"])?, parameters.paging()?);
+    let filters = parameters.filters(&["ClientId", "CaSn", "DeviceCertificateSn", "Status"])?;
+    let paging = parameters.paging()?;
     let order: fn(&DeviceCertificate) -> u64 = match parameters.optional_text("OrderBy")?.as_deref() {
         None | Some("CREATE_TIME_DESC") => |one| !one.registered_at.unix_ms(),
         Some("CREATE_TIME_ASC") => |one| one.registered_at.unix_ms(),

@@ -47,7 +47,8 @@ struct PagedList<R, T> {
 impl<R: DeserializeOwned, T> PagedList<R, T> {
     /// Returns the first `limit` items that pass the filter.
     async fn read(&self, context: &Context<'_>, limit: usize, passes: impl Fn(&T) -> bool) -> Result<Vec<T>, ApiError> {
-        let (mut found, mut position) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut position = String::new();
         for _ in 0..PAGES_MAX {
             let Page { items, next, unanswered } = (self.page)(context.get(&format!("{}{position}", self.path)).await?);
             if !unanswered.is_empty() {
@@ -88,7 +89,8 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
 }
 
 async fn show_client(context: &Context<'_>, client: &api::Client) -> ActionResult {
-    let (id, is_online) = (encoded(&client.client_id), client.online);
+    let id = encoded(&client.client_id);
+    let is_online = client.online;
     let session = if_found(context.get::<api::Session>(&format!("sessions/{id}")).await)?;
     let subscriptions: api::Subscriptions = match is_online || session.is_some() {
         true => if_found(context.get(&format!("clients/{id}/subscriptions")).await)?.unwrap_or_default(),
@@ -112,8 +114,8 @@ async fn show_client(context: &Context<'_>, client: &api::Client) -> ActionResul
 }
 
 pub(super) async fn events(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (from, to) =
-        (parameters.optional("StartTime")?.unwrap_or(0_u64), parameters.optional("EndTime")?.unwrap_or(u64::MAX));
+    let from = parameters.optional("StartTime")?.unwrap_or(0_u64);
+    let to = parameters.optional("EndTime")?.unwrap_or(u64::MAX);
     let path = format!("{}/connections?limit=1000&from={from}&to={to}", path(parameters)?);
     let page = |page: api::Connections| Page { items: page.events, next: page.next, unanswered: Vec::new() };
     let events: Vec<Value> = PagedList { path, cursor: "cursor", page }.read(context, usize::MAX, |_| true).await?;
@@ -198,7 +200,8 @@ pub(super) async fn shared_filters(context: &Context<'_>, parameters: &Parameter
 }
 
 pub(super) async fn shared_members(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (name, filter) = (parameters.text("SharedName")?, parameters.text("TopicFilter")?);
+    let name = parameters.text("SharedName")?;
+    let filter = parameters.text("TopicFilter")?;
     let filter = rollcall_types::split_shared(&filter).map_or(&*filter, |(_, filter)| filter);
     let all = shared(context, Some(&name)).await?;
     let members = all.iter().filter(|one| one.filter == filter).flat_map(|one| &one.members);

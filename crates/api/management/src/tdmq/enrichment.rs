@@ -70,7 +70,8 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
     for required in ["Condition", "Actions", "Priority"] {
         parameters.required::<Value>(required)?;
     }
-    let (condition, actions) = (Default::default(), Default::default());
+    let condition = Default::default();
+    let actions = Default::default();
     let blank = Rule { condition, actions, priority: 0, enabled: false, remark: String::new() };
     let mut rule = json!(set_fields(blank, parameters)?);
     // An empty string counts as omitted, which the handler reports as a missing field.
@@ -104,7 +105,8 @@ pub(super) async fn delete(context: &Context<'_>, parameters: &Parameters) -> Ac
 }
 
 pub(super) async fn set_priorities(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (changes, all): (Vec<NewPriority>, _) = (parameters.required("Priorities")?, listed(context).await?);
+    let changes: Vec<NewPriority> = parameters.required("Priorities")?;
+    let all = listed(context).await?;
     if changes.len() > all.len() {
         return Err(ApiError::invalid("Priorities has more entries than there are rules"));
     }

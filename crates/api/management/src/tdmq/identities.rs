@@ -87,9 +87,11 @@ pub(super) async fn describe(context: &Context<'_>, parameters: &Parameters) -> 
 
 /// Lists partition by partition, so that an offset needs only the partitions' counts.
 pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (Paging { offset, limit }, call) = (parameters.paging()?, &context.call);
+    let Paging { offset, limit } = parameters.paging()?;
+    let call = &context.call;
     let counts = query_all(call, &IdentityPageQuery::default()).await?;
-    let (mut skip, mut found) = (offset as u64, Vec::new());
+    let mut skip = offset as u64;
+    let mut found = Vec::new();
     for (partition, count) in (0..).map(PartitionId).zip(counts) {
         while skip < count.total && found.len() < limit {
             let query = IdentityPageQuery { skip, limit: (limit - found.len()) as u32, ..IdentityPageQuery::default() };

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 /// Returns the fields that an instance has both in the list and on its own. A limit of 0 means unlimited.
 async fn common_fields(context: &Context<'_>) -> Result<(Value, u64), super::ApiError> {
-    let (cluster, quota): (api::Cluster, api::Quota) = (context.get("cluster").await?, context.get("quota").await?);
+    let cluster: api::Cluster = context.get("cluster").await?;
+    let quota: api::Quota = context.get("quota").await?;
     let limit = |name: &str| quota.limits.iter().find(|one| one.name == name).map(|one| one.limit);
     let fields = json!({
         "InstanceId": context.instance_id,

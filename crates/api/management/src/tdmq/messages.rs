@@ -41,7 +41,8 @@ pub(super) async fn publish(context: &Context<'_>, parameters: &Parameters) -> A
         Some("base64") => true,
         Some(_) => return Err(ApiError::invalid("Encoding must be plain or base64")),
     };
-    let (qos, payload) = (parameters.optional("Qos")?.unwrap_or(1_u8), parameters.required::<String>("Payload")?);
+    let qos = parameters.optional("Qos")?.unwrap_or(1_u8);
+    let payload = parameters.required::<String>("Payload")?;
     let (payload, payload_base64) = if is_base64 { (None, Some(payload)) } else { (Some(payload), None) };
     let message = api::GivenMessage { topic, payload, payload_base64, qos, retain, ..Default::default() };
     context.post("messages", &message).await.map(|_| json!({}))
@@ -59,7 +60,9 @@ async fn search(
         return Err(ApiError::invalid("Topic must be a valid topic, and StartTime must not be after EndTime"));
     }
     let matches = Arc::new(move |record: &Record| filter_matches(&filter, &record.message.topic));
-    let (mut found, mut cursor, began) = (Vec::new(), None, Instant::now());
+    let mut found = Vec::new();
+    let mut cursor = None;
+    let began = Instant::now();
     while found.len() < limit {
         if began.elapsed() > SEARCH_TIMEOUT {
             return Err(ApiError::new("LimitExceeded", "the search did not finish in time; narrow the time range"));
@@ -99,7 +102,8 @@ pub(super) async fn by_topic(context: &Context<'_>, parameters: &Parameters) -> 
 }
 
 pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (root, paging @ Paging { offset, limit }) = (parameters.text("Topic")?, parameters.paging()?);
+    let root = parameters.text("Topic")?;
+    let paging @ Paging { offset, limit } = parameters.paging()?;
     if offset + limit > LISTED_MAX || check_topic_name(&root).is_err() {
         return Err(ApiError::invalid(format!(
             "Topic must have no wildcard, and Offset plus Limit must be at most {LISTED_MAX}"

@@ -104,7 +104,8 @@ fn authenticate(deps: &Dependencies, request: &Request, body: &[u8]) -> Result<A
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let headers = |name: &str| header(request, name).or(authority.filter(|_| name == "host"));
     let signed = SignedRequest::parse(&headers)?;
-    let (mut stored, key) = (None, ResourceKey::new(AccessKeyKind::PATH, signed.secret_id));
+    let mut stored = None;
+    let key = ResourceKey::new(AccessKeyKind::PATH, signed.secret_id);
     if !deps.access.inspect_state(&mut |state| stored = state.resources().get(&key).map(|one| one.content.body.clone()))
     {
         return Err(Problem::NO_CLUSTER_YET.into());

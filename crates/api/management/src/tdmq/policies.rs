@@ -88,7 +88,8 @@ async fn move_to(context: &Context<'_>, name: &str, position: usize) -> Result<(
 async fn confirm_position(context: &Context<'_>, name: &str, priority: u32) -> Result<(), ApiError> {
     for _ in 0..PLACEMENT_ATTEMPTS {
         let all = listed(context)?;
-        let (position, own) = (position_for(&all, name, priority)?, all.iter().position(|one| one.policy.name == name));
+        let position = position_for(&all, name, priority)?;
+        let own = all.iter().position(|one| one.policy.name == name);
         let agrees = |(at, one): (usize, &Listed)| {
             one.attributes.priority.is_none_or(|other| other.cmp(&priority) == Some(at).cmp(&own))
         };
@@ -146,7 +147,8 @@ fn set_fields(policy: api::GivenPolicy, parameters: &Parameters) -> Result<Draft
 
 pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let _turn = CHANGES.lock().await;
-    let (name, priority) = (parameters.text("PolicyName")?, parameters.required("Priority")?);
+    let name = parameters.text("PolicyName")?;
+    let priority = parameters.required("Priority")?;
     for required in ["Effect", "Actions"] {
         parameters.text(required)?;
     }
@@ -161,7 +163,8 @@ pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> Ac
         qos: None,
         retain: api::RetainCondition::default(),
     };
-    let (policy, all) = (set_fields(blank, parameters)?, listed(context)?);
+    let policy = set_fields(blank, parameters)?;
+    let all = listed(context)?;
     let attributes = new_attributes(context, &name, parameters.optional("Remark")?.unwrap_or_default())?;
     let position = position_for(&all, &name, priority)?;
     context.create(Method::PUT, &path(&name), &policy, DUPLICATE_NAME).await?;
@@ -175,8 +178,8 @@ pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> Ac
     let _turn = CHANGES.lock().await;
     let all = listed(context)?;
     let Listed { policy, attributes, priority } = find(&all, parameters.required("Id")?)?;
-    let (old_name, name) =
-        (&policy.name, parameters.optional_text("PolicyName")?.unwrap_or_else(|| policy.name.clone()));
+    let old_name = &policy.name;
+    let name = parameters.optional_text("PolicyName")?.unwrap_or_else(|| policy.name.clone());
     let new_priority = parameters.optional("Priority")?.filter(|new| new != priority);
     let position = match new_priority {
         Some(priority) => position_for(&all, old_name, priority)?,
@@ -212,11 +215,13 @@ pub(super) async fn delete(context: &Context<'_>, parameters: &Parameters) -> Ac
 
 pub(super) async fn set_priorities(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let _turn = CHANGES.lock().await;
-    let (changes, mut all): (Vec<NewPriority>, _) = (parameters.required("Priorities")?, listed(context)?);
+    let changes: Vec<NewPriority> = parameters.required("Priorities")?;
+    let mut all = listed(context)?;
     for NewPriority { id, priority } in &changes {
         find(&all, *id)?;
         for one in all.iter_mut().filter(|one| one.attributes.id == Some(*id)) {
-            (one.priority, one.attributes.priority) = (*priority, Some(*priority));
+            one.priority = *priority;
+            one.attributes.priority = Some(*priority);
         }
     }
     let ids: BTreeSet<_> = changes.iter().map(|change| change.id).collect();

@@ -47,7 +47,8 @@ impl<'r> SignedRequest<'r> {
         let [secret_id, date, service, TERMINATOR] = field("Credential=")?.split('/').collect::<Vec<_>>()[..] else {
             return None;
         };
-        let (signed_headers, hex) = (field("SignedHeaders=")?, field("Signature=")?);
+        let signed_headers = field("SignedHeaders=")?;
+        let hex = field("Signature=")?;
         let names: Vec<_> = signed_headers.split(';').collect();
         if names.len() > SIGNED_HEADERS_MAX || !names.contains(&"content-type") || !names.contains(&"host") {
             return None;
@@ -76,7 +77,8 @@ impl<'r> SignedRequest<'r> {
         // The SDK for Node.js signs the host without its port.
         let host_name =
             host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |pair| pair.0);
-        let (as_sent, without_port) = (lines_with(host), lines_with(host_name));
+        let as_sent = lines_with(host);
+        let without_port = lines_with(host_name);
         let scope = [self.date, self.service, TERMINATOR];
         let key = scope.iter().try_fold(format!("TC3{secret_key}").into_bytes(), |key, part| {
             Some(mac(&key, part)?.finalize().into_bytes().to_vec())
@@ -146,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_signature_covers_the_host_and_the_body_for_five_minutes() {
-        let (valid, failure) = (authorization(), Err("AuthFailure.SignatureFailure"));
+        let valid = authorization();
+        let failure = Err("AuthFailure.SignatureFailure");
         assert_eq!(check(&valid, "Broker:8081", "{}", 1_900_000_300), Ok(()));
         assert_eq!(check(&valid, "broker:8081", "{}", 1_899_999_699), Err("AuthFailure.SignatureExpire"));
         assert_eq!(check(&valid, "other:8081", "{}", 1_900_000_000), failure);

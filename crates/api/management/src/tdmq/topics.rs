@@ -47,7 +47,8 @@ pub(super) async fn describe(context: &Context<'_>, parameters: &Parameters) -> 
 }
 
 pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (filters, mut topics) = (parameters.filters(&["TopicName"])?, Owner::Topic.all(context)?);
+    let filters = parameters.filters(&["TopicName"])?;
+    let mut topics = Owner::Topic.all(context)?;
     topics.retain(|topic| filters.accept(|_, part| topic.object.contains(part)));
     topics.sort_unstable_by(|one, other| one.object.cmp(&other.object));
     let show =

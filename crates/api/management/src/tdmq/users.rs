@@ -46,7 +46,8 @@ pub(super) async fn delete(context: &Context<'_>, parameters: &Parameters) -> Ac
 }
 
 pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (filters, paging) = (parameters.filters(&["Username"])?, parameters.paging()?);
+    let filters = parameters.filters(&["Username"])?;
+    let paging = parameters.paging()?;
     context.read(|state| {
         let names = state.users().keys().filter(|name| filters.accept(|_, part| name.contains(part)));
         paging.page(names.collect(), |name| {
@@ -76,7 +77,8 @@ fn set_block_fields(
 }
 
 pub(super) async fn create_block_rule(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
-    let (name, include) = (parameters.text("Name")?, parameters.text("Include")?);
+    let name = parameters.text("Name")?;
+    let include = parameters.text("Include")?;
     let kind =
         parameters.optional::<usize>("Type")?.unwrap_or(1).checked_sub(1).and_then(|index| BLOCK_KINDS.get(index));
     let kind = kind.ok_or_else(|| ApiError::invalid("Type must be 1 (client id), 2 (user name) or 3 (IP address)"))?;

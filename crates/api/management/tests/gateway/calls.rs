@@ -67,7 +67,8 @@ fn a_call_whose_password_check_hangs_ends_at_its_deadline() {
     connection.send(request("asleep").replace("600000", "50"));
     assert_eq!(connection.answer().status(), 503);
 
-    let (mut connection, body) = (running.connect_admin(), r#"{"topic":"t","timeout_ms":50}"#);
+    let mut connection = running.connect_admin();
+    let body = r#"{"topic":"t","timeout_ms":50}"#;
     let head = "POST /api/v1/clients/asleep/call HTTP/1.1\r\nHost: x";
     connection.send(format!("{head}\r\n{GOOD}Content-Length: {}\r\n\r\n{body}", body.len()));
     assert_eq!(connection.answer().status(), 503);

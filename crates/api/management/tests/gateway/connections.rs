@@ -193,7 +193,8 @@ fn a_pre_bound_listener_is_served() {
 
 #[test]
 fn a_starting_node_serves_probes_and_rejects_queries_until_ready() {
-    let (world, runtime) = (World::new(), tokio::runtime::Runtime::new().unwrap());
+    let world = World::new();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let config = GatewayConfig { http: loopback(), admin: loopback(), ..GatewayConfig::default() };
     let cell = std::sync::Arc::new(std::sync::OnceLock::new());
     let gateway = Gateway::start(config, probes(&world), cell.clone()).unwrap();

@@ -38,7 +38,8 @@ fn start() -> Secured {
 fn start_with(config: GatewayConfig) -> Secured {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let (cert_file, key_file) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
+    let cert_file = folder.path().join("cert.pem");
+    let key_file = folder.path().join("key.pem");
     fs::write(&cert_file, issued.cert.pem()).unwrap();
     fs::write(&key_file, issued.signing_key.serialize_pem()).unwrap();
     let files = CertificateFiles { cert_file, key_file, ..CertificateFiles::default() };

@@ -234,7 +234,8 @@ fn only_post_publishes() {
 #[test]
 fn a_publisher_without_a_client_id_is_identified_by_connection_and_checked_per_request() {
     let running = start();
-    let (mut kept, mut other) = (running.connect(), running.connect());
+    let mut kept = running.connect();
+    let mut other = running.connect();
     for connection in [&mut kept, &mut other] {
         for _ in 0..2 {
             assert_eq!(connection.post("/topics/t", GOOD, "").status(), 200);
@@ -270,7 +271,8 @@ fn messages_of_one_connection_are_dispatched_sequentially() {
     for n in 0..3 {
         connection.send(format!("POST /topics/t HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n{GOOD}\r\n{n}"));
     }
-    let (mut seen, began) = (Vec::new(), std::time::Instant::now());
+    let mut seen = Vec::new();
+    let began = std::time::Instant::now();
     while seen.is_empty() {
         assert!(began.elapsed() < crate::raw_http::DEADLINE, "nothing was handed on");
         seen.extend(published(&running));

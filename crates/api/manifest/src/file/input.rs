@@ -44,7 +44,8 @@ impl Input {
             });
         }
         for (mut entry, origin) in entries {
-            let (line, label) = (origin.line, label(&entry.section, &entry.name));
+            let line = origin.line;
+            let label = label(&entry.section, &entry.name);
             if entry.section == USERS
                 && let Err(problem) = self.take_password(&mut entry)
             {

@@ -135,7 +135,8 @@ impl Parser<'_> {
     }
 
     fn table(&mut self, path: &str, table: &DeTable<'_>, origin: &mut Origin) -> Result<Value, String> {
-        let (mut fields, separator) = (Fields::new(), if path.is_empty() { "" } else { "." });
+        let mut fields = Fields::new();
+        let separator = if path.is_empty() { "" } else { "." };
         for (name, value) in table {
             let name = name.get_ref();
             fields.insert(name.to_string(), self.value(&format!("{path}{separator}{name}"), value, origin));

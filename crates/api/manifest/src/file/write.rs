@@ -15,7 +15,8 @@ const LEADING_FIELDS: [&str; 5] = ["type", "kind", "effect", "url", "sql"];
 
 #[must_use]
 pub fn to_toml(manifest: &Manifest) -> String {
-    let (mut lines, mut variables) = (vec![HEADER.to_owned()], BTreeSet::new());
+    let mut lines = vec![HEADER.to_owned()];
+    let mut variables = BTreeSet::new();
     for section in &manifest.sections {
         let entries: Vec<_> = manifest.entries.iter().filter(|entry| entry.section == *section).collect();
         // The header keeps the section in the file after its last entry is removed, so that `--prune` deletes that one.

@@ -46,7 +46,8 @@ fn depth(all: &Resources, key: &ResourceKey, limit: usize) -> usize {
 }
 
 fn pack(changes: impl Iterator<Item = (Condition, ResourceChange)>) -> Vec<ResourceBatch> {
-    let (mut batches, mut total) = (Vec::<ResourceBatch>::new(), 0);
+    let mut batches = Vec::<ResourceBatch>::new();
+    let mut total = 0;
     for change in changes {
         let bytes = if let ResourceChange::Put(put) = &change.1 { put.content.body.0.len() } else { 0 };
         total += bytes;

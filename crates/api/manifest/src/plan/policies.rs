@@ -107,7 +107,8 @@ fn describe(snapshot: &Snapshot, list: &[Policy], section: &Section<'_>, report:
 
 /// Returns a longest increasing subsequence, so that moving one policy is shown as one change.
 fn longest_increasing(values: impl Iterator<Item = usize>) -> BTreeSet<usize> {
-    let (mut tails, mut previous) = (Vec::new(), BTreeMap::new());
+    let mut tails = Vec::new();
+    let mut previous = BTreeMap::new();
     for value in values {
         let length = tails.partition_point(|tail| *tail < value);
         previous.extend(tails[..length].last().map(|tail| (value, *tail)));

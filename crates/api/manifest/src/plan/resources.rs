@@ -67,8 +67,10 @@ fn end_of(kind: &str, content: &ResourceContent) -> Option<u64> {
 
 impl<'a> Planner<'a> {
     fn put(&mut self, kind: &DynResourceKind, entry: &'a ManifestEntry) -> Result<(), Vec<InvalidResource>> {
-        let (snapshot, name) = (self.snapshot, entry.name.as_str());
-        let (key, stored) = (ResourceKey::new(kind.path, name), snapshot.resource(kind, name));
+        let snapshot = self.snapshot;
+        let name = entry.name.as_str();
+        let key = ResourceKey::new(kind.path, name);
+        let stored = snapshot.resource(kind, name);
         let previous = stored.clone().unwrap_or_default();
         let mut fields = secrets::resolve(kind, entry, &previous)?;
         snapshot.complete(kind, name, &mut fields, previous);

@@ -18,7 +18,8 @@ pub(super) struct Section<'m> {
 impl<'m> Section<'m> {
     /// `stored` is the number of entries that the cluster has in this section.
     pub(super) fn new(given: &'m GivenManifest, name: &str, stored: usize, report: &mut ManifestPlan) -> Self {
-        let (mut entries, mut names) = (Vec::new(), BTreeSet::new());
+        let mut entries = Vec::new();
+        let mut names = BTreeSet::new();
         for entry in given.manifest.entries.iter().filter(|entry| entry.section == name) {
             match names.insert(entry.name.as_str()) {
                 true => entries.push(entry),

@@ -22,7 +22,9 @@ struct UserFields {
 }
 
 pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, without_passwords: bool, report: &mut ManifestPlan) {
-    let (mut count, mut has_admin, mut lacking) = (section.entries.len(), false, Vec::new());
+    let mut count = section.entries.len();
+    let mut has_admin = false;
+    let mut lacking = Vec::new();
     for entry in &section.entries {
         let stored = snapshot.users.get(&entry.name).copied();
         let role = match validate(entry) {
@@ -44,7 +46,8 @@ pub(super) fn plan(snapshot: &Snapshot, section: &Section<'_>, without_passwords
         }
     }
     for (name, (role, tag)) in &snapshot.users {
-        let (is_admin, is_pruned) = (*role == Role::Admin, section.prunes(name));
+        let is_admin = *role == Role::Admin;
+        let is_pruned = section.prunes(name);
         report.administrators.extend(is_admin.then(|| name.clone()));
         if section.lists(name) {
             continue;

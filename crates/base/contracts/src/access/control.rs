@@ -76,7 +76,8 @@ pub trait AccessControl: Send + Sync + 'static {
 
     /// Returns what the cluster's wall clock will show after `ms`. Do not call it from [`Self::inspect_state`].
     fn wall_time_in(&self, ms: u64) -> WallTime {
-        let (at, mut offset_ms) = (self.now().plus_ms(ms), 0);
+        let at = self.now().plus_ms(ms);
+        let mut offset_ms = 0;
         self.inspect_state(&mut |state| offset_ms = state.real_time().offset_ms());
         WallTime::from_unix_ms(at.shifted(offset_ms).0)
     }

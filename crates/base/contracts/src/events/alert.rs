@@ -101,7 +101,8 @@ mod tests {
     use std::{collections::BTreeSet, sync::Arc};
 
     fn json(subject: AlertSubject, cleared: Option<ClearReason>) -> String {
-        let (condition, group) = (AlertCondition::Offline { for_s: 600 }, matches!(subject, AlertSubject::Fleet(_)));
+        let condition = AlertCondition::Offline { for_s: 600 };
+        let group = matches!(subject, AlertSubject::Fleet(_));
         let alert = Alert {
             id: AlertId { raised_at_ms: 20, partition: PartitionId(3), number: 7 },
             rule: Arc::new(AlertRule { name: "down".into(), fleet: "trucks".into(), condition, group }),

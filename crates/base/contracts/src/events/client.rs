@@ -46,7 +46,8 @@ impl<'a> ClientEvent<'a> {
 
     #[must_use]
     pub fn to_json(&self) -> String {
-        let (entry, facts) = (self.entry, self.entry.facts.as_ref());
+        let entry = self.entry;
+        let facts = self.entry.facts.as_ref();
         let fields = Fields {
             event: self.kind().name(),
             clientid: entry.client_id.as_str(),

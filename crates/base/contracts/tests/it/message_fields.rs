@@ -105,7 +105,8 @@ fn the_last_result_is_reused_only_for_the_same_id() {
 
 #[test]
 fn only_a_rejection_that_read_oversized_json_exceeds_the_limits() {
-    let (json, binary) = (format!(r#"{{"a":1,"b":"{}"}}"#, "x".repeat(1 << 20)), "x".repeat(2 << 20));
+    let json = format!(r#"{{"a":1,"b":"{}"}}"#, "x".repeat(1 << 20));
+    let binary = "x".repeat(2 << 20);
     for (payload, text, exceeds) in [
         (&json, "payload.a = 1", true),
         (&json, "payload.a = 1 OR qos = 1", false),

@@ -115,7 +115,8 @@ pub(super) fn matches(
     if_unknown: IfUnknown,
 ) -> bool {
     let text = text.as_bytes();
-    let (mut part, mut at) = (0, 0);
+    let mut part = 0;
+    let mut at = 0;
     // The position to backtrack to after a mismatch: the token after the last `*`, and the text offset up to which that
     // `*` currently matches. Earlier `*` tokens need no backtracking, because the earliest match of the tokens between
     // two of them is always best.

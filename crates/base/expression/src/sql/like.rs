@@ -35,12 +35,14 @@ pub fn matches(
                     if characters.next().is_none() {
                         return Ok(false);
                     }
-                    (rest, text) = (after, characters.as_str());
+                    rest = after;
+                    text = characters.as_str();
                 }
                 if rest.is_empty() {
                     return Ok(true);
                 }
-                (pattern, retry) = (rest, Some((rest, text)));
+                pattern = rest;
+                retry = Some((rest, text));
                 continue;
             }
             (Some((Step::AnyCharacter, rest)), Some(_)) => Some(rest),
@@ -48,7 +50,8 @@ pub fn matches(
             _ => None,
         };
         if let Some(rest) = rest_of_pattern {
-            (pattern, text) = (rest, characters.as_str());
+            pattern = rest;
+            text = characters.as_str();
             continue;
         }
         let Some((after_wildcard, tried)) = retry else { return Ok(false) };
@@ -56,7 +59,8 @@ pub fn matches(
         if characters.next().is_none() {
             return Ok(false);
         }
-        (pattern, text) = (after_wildcard, characters.as_str());
+        pattern = after_wildcard;
+        text = characters.as_str();
         if let Some((Step::Character(first), _)) = next_step(pattern, escape) {
             let literal = pattern.split(|next| matches!(next, '%' | '_') || Some(next) == escape).next();
             let literal = literal.filter(|literal| !literal.is_empty());

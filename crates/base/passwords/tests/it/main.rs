@@ -52,7 +52,9 @@ fn bcrypt_truncates_a_long_password_which_then_does_not_identify_the_user() {
 #[test]
 fn malformed_and_expensive_hashes_are_rejected_with_their_cause() {
     use ForeignHashError as E;
-    let (salt, hash, bcrypt) = ("A".repeat(16), "A".repeat(86), ".".repeat(53));
+    let salt = "A".repeat(16);
+    let hash = "A".repeat(86);
+    let bcrypt = ".".repeat(53);
     for (text, expected) in [
         ("a password".to_owned(), E::UnknownScheme),
         (format!("$5${salt}${hash}"), E::UnknownScheme),

@@ -108,7 +108,8 @@ impl Client {
             Err(error) if error.is_connect() => return Err(self.transport_error(&error, timeout)),
             Err(error) => return Ok(RecordOutcome::Unavailable(self.transport_error(&error, timeout).message)),
         };
-        let (status, retry_after) = (response.status(), retry_after(response.headers()));
+        let status = response.status();
+        let retry_after = retry_after(response.headers());
         if let Some(problem) = self.proxy_rejection(&response) {
             // The endpoint has not seen the record, so it must not become a dead letter.
             return Err(cannot_connect(&self.target, &problem));
@@ -123,7 +124,8 @@ impl Client {
             404 | 405 | 410 => "; check the path in url",
             _ => "",
         };
-        let (code, phrase) = (status.as_u16(), status.canonical_reason().unwrap_or("(unknown status)"));
+        let code = status.as_u16();
+        let phrase = status.canonical_reason().unwrap_or("(unknown status)");
         // The body of a redirect repeats the new address, which may have a secret of its own.
         let quote = if status.is_redirection() {
             String::new()
@@ -212,7 +214,8 @@ fn configured_headers(
         value.set_sensitive(true);
         Ok::<_, ConnectorError>(value)
     };
-    let (mut headers, mut secrets) = (HeaderMap::new(), Vec::<String>::new());
+    let mut headers = HeaderMap::new();
+    let mut secrets = Vec::<String>::new();
     for (name, value) in settings.headers.iter().flatten() {
         let header = HeaderName::try_from(name).map_err(|_| ConnectorError::new("headers has an invalid name"))?;
         headers.insert(header, sensitive(&format!("headers.{name}"), context.reveal(value)?)?);

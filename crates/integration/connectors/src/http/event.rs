@@ -63,7 +63,8 @@ pub(super) fn structured(source: &str, record: &SinkRecord) -> Request {
 
 /// Encodes the first record and as many more as fit. Returns their number too.
 pub(super) fn batch<'a>(source: &str, records: impl Iterator<Item = &'a SinkRecord>) -> (Request, usize) {
-    let (mut events, mut bytes) = (Vec::new(), 1);
+    let mut events = Vec::new();
+    let mut bytes = 1;
     for event in records.map(|record| json_event(source, record)) {
         bytes += event.len() + 1;
         if bytes > BATCH_BYTES_MAX && !events.is_empty() {

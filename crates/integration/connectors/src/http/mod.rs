@@ -101,7 +101,9 @@ impl HttpSink {
         let concurrency = usize::from(self.settings.concurrency);
         let largest = batch.iter().map(SinkRecord::size).max().unwrap_or_default();
         let threshold = self.stragglers.threshold(concurrency, largest);
-        let (mut delivered, mut failed, mut must_stop) = (0, 0, false);
+        let mut delivered = 0;
+        let mut failed = 0;
+        let mut must_stop = false;
         let deadline = Instant::now() + SEND_TIME_MAX;
         let mut pipeline = Pipeline::new(batch, Exclusive::Key);
         let mut in_flight = FuturesUnordered::new();
@@ -120,7 +122,9 @@ impl HttpSink {
                 };
                 match request {
                     Ok(request) => {
-                        let (client, parts, size) = (client.clone(), record.request.clone(), record.size());
+                        let client = client.clone();
+                        let parts = record.request.clone();
+                        let size = record.size();
                         let post = async move { client.post(request, parts.as_ref(), size).await };
                         in_flight.push(self.stragglers.track(index, post));
                     }
@@ -149,7 +153,8 @@ impl HttpSink {
 
     async fn send_batched(&mut self, client: &Arc<Client>, batch: &[SinkRecord]) -> BatchOutcome {
         let deadline = Instant::now() + SEND_TIME_MAX;
-        let (mut records, mut error) = (vec![RecordOutcome::Unsettled; batch.len()], None);
+        let mut records = vec![RecordOutcome::Unsettled; batch.len()];
+        let mut error = None;
         let mut remaining: VecDeque<_> = batch.iter().enumerate().collect();
         while let Some(&(position, first)) = remaining.front()
             && error.is_none()
@@ -163,9 +168,11 @@ impl HttpSink {
             let (request, count) = event::batch(&self.source, next.iter().copied());
             let largest = next.iter().copied().take(count).map(SinkRecord::size).max().unwrap_or_default();
             let began = Instant::now();
-            let (owned, parts) = (client.clone(), first.request.clone());
+            let owned = client.clone();
+            let parts = first.request.clone();
             let post = async move { owned.post(request, parts.as_ref(), largest).await };
-            let (post, concurrency) = (self.stragglers.track(position, post), usize::from(self.settings.concurrency));
+            let post = self.stragglers.track(position, post);
+            let concurrency = usize::from(self.settings.concurrency);
             let indexes: Vec<usize> = remaining.iter().take(count).map(|(index, _)| *index).collect();
             let Some(result) = self.stragglers.await_batch(post, indexes, concurrency, client.timeout).await else {
                 return BatchOutcome { records, error: None };
@@ -197,7 +204,8 @@ impl HttpSink {
                     match probe {
                         Probe::Accepted(accepted) => {
                             remaining.retain(|(index, _)| *index != accepted);
-                            (records[accepted], error) = (RecordOutcome::Delivered, None);
+                            records[accepted] = RecordOutcome::Delivered;
+                            error = None;
                         }
                         Probe::Straggling => return BatchOutcome { records, error: None },
                         Probe::Failed => {}
@@ -226,11 +234,14 @@ impl HttpSink {
     /// Tests whether a rate limit is shared.
     async fn probe(&mut self, client: &Arc<Client>, candidates: Vec<(usize, &SinkRecord)>) -> Probe {
         let step = candidates.len().div_ceil(RATE_LIMIT_PROBES).max(1);
-        let (concurrency, began) = (usize::from(self.settings.concurrency), Instant::now());
+        let concurrency = usize::from(self.settings.concurrency);
+        let began = Instant::now();
         for index in (0..candidates.len()).rev().step_by(step) {
             let (position, record) = candidates[index];
             let (request, _) = event::batch(&self.source, std::iter::once(record));
-            let (owned, parts, size) = (client.clone(), record.request.clone(), record.size());
+            let owned = client.clone();
+            let parts = record.request.clone();
+            let size = record.size();
             let post = self.stragglers.track(position, async move { owned.post(request, parts.as_ref(), size).await });
             let result = self.stragglers.await_batch(post, vec![position], concurrency, client.timeout).await;
             match result {

@@ -110,11 +110,14 @@ impl Stragglers {
 
     /// Measures the latency of a request.
     pub(super) fn track(&self, index: usize, request: impl Future<Output = Response> + Send + 'static) -> InFlight {
-        let (observed, began, earlier) = (self.observed.clone(), Instant::now(), self.count());
+        let observed = self.observed.clone();
+        let began = Instant::now();
+        let earlier = self.count();
         let response = async move {
             let response = request.await;
             if matches!(response, Ok(RecordOutcome::Delivered)) {
-                let (mut observed, latency) = (observed.lock(), began.elapsed());
+                let mut observed = observed.lock();
+                let latency = began.elapsed();
                 observed.samples.push_front(latency);
                 observed.samples.truncate(SAMPLES_MAX);
                 observed.overtaken_at = (earlier >= OVERTAKEN_MIN && latency < THRESHOLD_MIN).then(Instant::now);
@@ -125,7 +128,8 @@ impl Stragglers {
     }
 
     pub(super) fn threshold(&self, concurrency: usize, record_bytes: usize) -> Duration {
-        let (count, limit) = (self.count(), self.limit(concurrency));
+        let count = self.count();
+        let limit = self.limit(concurrency);
         let observed = self.observed.lock();
         let minimum = if 4 * count > 3 * limit {
             NEAR_LIMIT_THRESHOLD_MIN
@@ -162,7 +166,8 @@ impl Stragglers {
         concurrency: usize,
         request_timeout: Duration,
     ) -> Option<Response> {
-        let (observed, began) = (self.observed.clone(), Instant::now());
+        let observed = self.observed.clone();
+        let began = Instant::now();
         let threshold = BATCH_THRESHOLD_MIN.max(2 * observed.lock().batch_latency);
         let mut response: BoxFuture<'static, Response> = Box::pin(async move {
             let (_, response) = request.await;
@@ -187,7 +192,8 @@ impl Stragglers {
     }
 
     fn straggler(&self, indexes: Vec<usize>, response: BoxFuture<'static, Response>) -> Straggler {
-        let (token, count) = (self.token.clone(), indexes.len());
+        let token = self.token.clone();
+        let count = indexes.len();
         let outcome = async move {
             let response = response.await;
             drop(token);

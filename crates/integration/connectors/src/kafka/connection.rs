@@ -68,7 +68,8 @@ impl Connection {
         options: Options,
         tls: Option<&ClientTls>,
     ) -> Result<Self, ConnectorError> {
-        let (mut security, mut tunnel) = (authentication(settings, context)?, None);
+        let mut security = authentication(settings, context)?;
+        let mut tunnel = None;
         match tls {
             Some(tls) if needs_tunnel(settings, context, tls) => {
                 let failed = |error| ConnectorError::new(format!("cannot open a loopback port for Kafka: {error}"));

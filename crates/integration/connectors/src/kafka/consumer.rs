@@ -53,7 +53,8 @@ impl KafkaSource {
     pub(super) fn new(settings: KafkaSourceSettings, context: Context) -> Self {
         let group =
             settings.group_id.clone().unwrap_or_else(|| format!("rollcall-{}-{}", context.cluster_id, context.name));
-        let (options, report) = (SourceOptions::default(), SourceReport::default());
+        let options = SourceOptions::default();
+        let report = SourceReport::default();
         KafkaSource { settings, context, group, options, report, client: None }
     }
 
@@ -198,7 +199,8 @@ impl Client {
                 }
                 Err(error) => self.isolate(error).await?,
             }
-            let (snapshot, positions) = (self.monitor.latest()?, self.positions().await);
+            let snapshot = self.monitor.latest()?;
+            let positions = self.positions().await;
             let is_behind = positions.iter().any(|(key, position)| {
                 *position < snapshot.ends.get(key).copied() && !self.undecodable.contains_key(key)
             });

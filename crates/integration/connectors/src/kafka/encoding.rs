@@ -6,7 +6,8 @@ use rollcall_resources::integration::SinkRecord;
 
 pub(super) fn encode(record: &SinkRecord, tombstones: bool) -> Record {
     // The value, the key and the headers' values share one allocation.
-    let (payload, headers) = (&record.record.message.payload, record.headers());
+    let payload = &record.record.message.payload;
+    let headers = record.headers();
     let header_bytes: usize = headers.iter().map(|(_, value)| value.len()).sum();
     let mut buffer = BytesMut::with_capacity(payload.len() + record.key.len() + header_bytes);
     let mut copy = |bytes: &[u8]| {

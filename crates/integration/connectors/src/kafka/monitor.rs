@@ -42,7 +42,9 @@ impl Snapshot {
     /// Fails if no partition can be read.
     pub(super) async fn take(connection: &Connection, topics: &[String]) -> Result<Self, ConnectorError> {
         let started_at = Instant::now();
-        let (mut layout, mut missing, mut problems) = (Layout::default(), Vec::new(), Vec::new());
+        let mut layout = Layout::default();
+        let mut missing = Vec::new();
+        let mut problems = Vec::new();
         for (name, result) in connection.describe(topics.to_vec()).await? {
             match result {
                 Ok(topic) if is_denied(&topic, READ_OPERATION) => {
@@ -71,7 +73,8 @@ impl Snapshot {
         let admin = connection.kafka.admin();
         let queries: Vec<_> = layout.leaders.keys().map(|key| (key.clone(), OffsetSpec::Latest)).collect();
         let options = ListOffsetsOptions::default().read_committed(true).timeout(REQUEST_TIMEOUT);
-        let (mut ends, mut failures) = (HashMap::new(), BTreeMap::new());
+        let mut ends = HashMap::new();
+        let mut failures = BTreeMap::new();
         for (key, result) in connection.run("look up Kafka offsets", admin.list_offsets(queries, options)).await? {
             match result {
                 Ok(end) => drop(ends.insert(key, end.offset)),

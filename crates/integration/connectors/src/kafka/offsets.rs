@@ -91,7 +91,8 @@ impl Offsets {
         snapshot: &Snapshot,
         partitions: &[(String, i32)],
     ) -> krafka::Result<()> {
-        let (mut positions, mut from_start) = (std::mem::take(&mut self.starts), Vec::new());
+        let mut positions = std::mem::take(&mut self.starts);
+        let mut from_start = Vec::new();
         for (topic, partition) in partitions {
             let key = TopicPartition::new(topic.as_str(), *partition);
             if let Some(start) = positions.get(&key) {

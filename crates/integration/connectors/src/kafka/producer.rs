@@ -115,7 +115,8 @@ struct Lane<'a> {
 impl Lane<'_> {
     /// Returns the number of records in the next record batch, and their size.
     fn next_batch(&self) -> (usize, usize) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for (_, size) in self.records.iter().take(self.records_max) {
             if count > 0 && bytes + size > self.bytes_max {
                 break;
@@ -191,7 +192,8 @@ impl Client {
                 Ok(results) => results,
                 Err(error) => return Err(self.connection.failure("write to Kafka", &error).await),
             };
-            let (mut outage, mut failed) = (None, Vec::new());
+            let mut outage = None;
+            let mut failed = Vec::new();
             for (lane, results) in lanes.iter_mut().zip(results) {
                 if let Err(error) = self.settle(lane, results, progress) {
                     outage = Some((lane.topic, error));

@@ -118,7 +118,8 @@ impl Topics {
             self.unreachable = connection.unreachable_brokers().await;
             self.probe_at = Instant::now() + PROBE_INTERVAL;
         }
-        let (mut topics, mut stale) = (HashMap::new(), Vec::new());
+        let mut topics = HashMap::new();
+        let mut stale = Vec::new();
         for name in names {
             match self.known.get(name) {
                 Some((topic, expiry)) if Instant::now() < *expiry => drop(topics.insert(name, Ok(topic.clone()))),
@@ -272,7 +273,8 @@ async fn read_configs(
     const ACTION: &str = "read Kafka's settings";
     let keys = keys.iter().map(|key| (*key).to_owned()).collect();
     let options = DescribeConfigsOptions::default().config_names(keys).timeout(REQUEST_TIMEOUT);
-    let (admin, mut configs) = (connection.kafka.admin(), HashMap::new());
+    let admin = connection.kafka.admin();
+    let mut configs = HashMap::new();
     for (resource, result) in connection.run(ACTION, admin.describe_configs(resources, options)).await? {
         match result {
             Ok(entries) => {

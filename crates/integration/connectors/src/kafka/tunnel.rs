@@ -85,9 +85,11 @@ impl Relay {
 
     async fn read_target(&self, client: &mut TcpStream) -> io::Result<(String, u16)> {
         client.set_nodelay(true)?;
-        let (_version, _methods) = (client.read_u8().await?, read_field(client).await?);
+        let _version = client.read_u8().await?;
+        let _methods = read_field(client).await?;
         client.write_all(&CHOOSE_PASSWORD_METHOD).await?;
-        let (_version, _username) = (client.read_u8().await?, read_field(client).await?);
+        let _version = client.read_u8().await?;
+        let _username = read_field(client).await?;
         // Compared as a number, so that the time does not reveal a matching prefix.
         if read_field(client).await?.parse() != Ok(self.password) {
             return Err(io::ErrorKind::PermissionDenied.into());

@@ -54,7 +54,8 @@ impl Client {
     pub(super) fn for_test(&self) -> Arc<Self> {
         let mut options = self.current.lock().options.clone();
         options.client_id += "-test";
-        (options.session_expiry_s, options.settings.notification) = (None, None);
+        options.session_expiry_s = None;
+        options.settings.notification = None;
         Client::new(options, self.context.clone())
     }
 
@@ -66,7 +67,8 @@ impl Client {
 
     /// Applies the source's current settings, and closes the connection if they affect it.
     pub fn reconfigure(&self, settings: &MqttSourceSettings) {
-        let (options, mut current) = (source_options(settings, &self.context), self.current.lock());
+        let options = source_options(settings, &self.context);
+        let mut current = self.current.lock();
         if current.options != options {
             current.options = options;
             if let Some(connection) = current.connection.take() {

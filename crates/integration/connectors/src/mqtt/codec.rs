@@ -90,7 +90,8 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
         retain: retain && limits.supports_retain,
         properties: None,
     });
-    let (start, packet) = (out.len(), v5::Packet::Connect(packet, will, Some(v5::Login { username, password })));
+    let start = out.len();
+    let packet = v5::Packet::Connect(packet, will, Some(v5::Login { username, password }));
     wire::encode(wire_version(version), packet, PACKET_BYTES_MAX, out)?;
     if is_bridge && version == MqttVersion::V311 {
         wire::mark_as_bridge(&mut out[start..]);

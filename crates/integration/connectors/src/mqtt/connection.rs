@@ -133,7 +133,8 @@ impl Connection {
                 (_, reason::RETAIN_NOT_SUPPORTED) if limits.supports_retain => limits.supports_retain = false,
                 (_, reason::QOS_NOT_SUPPORTED) if limits.supports_qos_1 => limits.supports_qos_1 = false,
                 (connection, code) => {
-                    let (reason, client_id) = (reason::describe(code), &options.client_id);
+                    let reason = reason::describe(code);
+                    let client_id = &options.client_id;
                     return Err(connection
                         .peer
                         .error(format!("refused the connection: {reason}. The client id is {client_id}")));
@@ -205,7 +206,8 @@ impl Connection {
                 return Err(self.peer.error(format!("did not respond in MQTT; {advice}")));
             }
             if let Some(Incoming::ConnAck { code, session_present, limits }) = self.decode()? {
-                (self.peer.session_present, self.peer.limits) = (session_present, limits);
+                self.peer.session_present = session_present;
+                self.peer.limits = limits;
                 self.peer.accepted_at = Some(Instant::now());
                 return Ok(code);
             }

@@ -53,7 +53,8 @@ impl FilterHistory {
 
     /// Returns the filters to unsubscribe, and counts an attempt for each.
     pub(super) fn begin_removal(&self, current: &[String]) -> Vec<String> {
-        let (mut known, mut removed) = (self.known.lock(), Vec::new());
+        let mut known = self.known.lock();
+        let mut removed = Vec::new();
         known.retain(|filter, attempts| {
             if !current.contains(filter) {
                 removed.push(filter.clone());

@@ -64,7 +64,8 @@ impl Sent {
     /// Continues the rounds of the payload from which rules have made this one, if that was sent just before.
     fn continue_from(&mut self, previous: Sent, arrived_ms: u64) {
         if self.paused_at_ms.is_none() && arrived_ms < previous.at_ms + ROUND_TIMEOUT_MS {
-            let (unreturned, return_period) = (self.unreturned, self.return_period.clone());
+            let unreturned = self.unreturned;
+            let return_period = self.return_period.clone();
             *self = Sent { unreturned, return_period, paused_at_ms: None, ..previous };
         }
     }
@@ -72,7 +73,8 @@ impl Sent {
     fn observe(&mut self, origin: Origin, arrived_ms: u64, now_ms: u64) -> Option<Loop> {
         let found = if origin == Origin::Client {
             if !self.return_period.contains(&now_ms) {
-                (self.unreturned, self.return_period.start) = (0, now_ms);
+                self.unreturned = 0;
+                self.return_period.start = now_ms;
             }
             self.unreturned = self.unreturned.saturating_add(1);
             self.return_period.end = now_ms + RETURN_TIMEOUT_MS;
@@ -92,12 +94,14 @@ impl Sent {
             if (since..since + PAUSE_MS).contains(&now_ms) {
                 return Some(Loop::Paused);
             }
-            (self.paused_at_ms, self.silence) = (None, since + ROUND_TIMEOUT_MS..now_ms);
+            self.paused_at_ms = None;
+            self.silence = since + ROUND_TIMEOUT_MS..now_ms;
             self.pauses += 1;
             return None;
         }
         if self.silence.contains(&arrived_ms) {
-            (self.pauses, self.is_device_until_ms) = (0, now_ms + VERDICT_VALIDITY_MS);
+            self.pauses = 0;
+            self.is_device_until_ms = now_ms + VERDICT_VALIDITY_MS;
         }
         if is_from_broker && self.unreturned > 0 && self.return_period.contains(&arrived_ms) {
             self.unreturned -= 1;
@@ -105,7 +109,8 @@ impl Sent {
         }
         // A copy that arrived before the previous one left is not its return.
         if arrived_ms.checked_sub(self.at_ms)? >= ROUND_TIMEOUT_MS {
-            (self.rounds, self.pauses) = (0, 0);
+            self.rounds = 0;
+            self.pauses = 0;
             return None;
         }
         self.rounds = self.rounds.saturating_add(1);
@@ -145,7 +150,8 @@ impl LoopDetector {
 
     /// Checks a record that is about to be sent, and remembers it.
     pub(super) fn observe(&mut self, record: &SinkRecord) -> Option<Loop> {
-        let (arrived_ms, now_ms) = (self.position_ms(record.received_at), self.position_ms(Instant::now()));
+        let arrived_ms = self.position_ms(record.received_at);
+        let now_ms = self.position_ms(Instant::now());
         let topic = self.hasher.hash_one(&record.topic);
         let key = |payload: BridgedPayload| self.hasher.hash_one((topic, payload));
         let content = key(BridgedPayload::new(&record.record.message.payload));
@@ -187,7 +193,9 @@ mod tests {
 
     /// Returns the first copy that is stopped. `next` maps a copy's arrival and departure to the next arrival.
     fn first_stopped(changes_payload: bool, next: impl Fn(u64, u64) -> u64) -> Option<u32> {
-        let (mut sent, mut arrived, mut now) = (Sent::default(), START_MS, START_MS);
+        let mut sent = Sent::default();
+        let mut arrived = START_MS;
+        let mut now = START_MS;
         (0..1_000).find(|_| {
             now = now.max(arrived);
             if changes_payload {

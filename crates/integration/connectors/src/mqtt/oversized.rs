@@ -44,7 +44,8 @@ mod tests {
         let mut stream = vec![0_u8; HEADER_BYTES + (20 << 20)];
         stream[..start.len()].copy_from_slice(&start);
         stream.extend_from_slice(&[0xD0, 0]);
-        let (mut input, mut packets) = (BytesMut::new(), Vec::new());
+        let mut input = BytesMut::new();
+        let mut packets = Vec::new();
         for chunk in stream.chunks(700_001) {
             input.extend_from_slice(chunk);
             discard_excess(&mut input);

@@ -72,7 +72,8 @@ impl Deliveries {
     }
 
     pub(super) fn take(&mut self, count_max: usize, bytes_max: usize) -> Vec<Delivery> {
-        let (mut taken, before) = (Vec::new(), self.bytes);
+        let mut taken = Vec::new();
+        let before = self.bytes;
         while taken.len() < count_max
             && before - self.bytes < bytes_max
             && let Some(delivery) = self.queue.pop_front()
@@ -196,10 +197,12 @@ struct Channel {
 
 impl Channel {
     async fn drive(&self, mut connection: Connection) -> Result<Infallible, Failure> {
-        let (mut ping_due, mut undecoded) = (Instant::now() + connection.peer.ping_interval(), 0);
+        let mut ping_due = Instant::now() + connection.peer.ping_interval();
+        let mut undecoded = 0;
         loop {
             let (may_read, wake_at) = {
-                let (mut state, now) = (self.state.lock(), Instant::now());
+                let mut state = self.state.lock();
+                let now = Instant::now();
                 state.failure.clone().map_or(Ok(()), Err)?;
                 while let Some(packet) = connection.decode()? {
                     state.dispatch(packet, &connection.peer)?;
@@ -250,7 +253,9 @@ pub(super) struct SharedConnection {
 
 impl SharedConnection {
     pub(super) fn new(connection: Connection, number: u64) -> Self {
-        let (peer, channel, mut task) = (connection.peer.clone(), Arc::new(Channel::default()), JoinSet::new());
+        let peer = connection.peer.clone();
+        let channel = Arc::new(Channel::default());
+        let mut task = JoinSet::new();
         let driven = channel.clone();
         task.spawn(async move {
             let Err(failure) = driven.drive(connection).await;
@@ -303,7 +308,8 @@ impl SharedConnection {
         packet: &str,
         condition: impl Fn(&State) -> bool + Send,
     ) -> Result<(), Failure> {
-        let (began, timeout) = (Instant::now(), self.peer.timeout);
+        let began = Instant::now();
+        let timeout = self.peer.timeout;
         let deadline = move |state: &State| {
             let silent_since = state.active_at.unwrap_or(began).clamp(began, began + WAIT_EXTENSION_MAX);
             let unread = state.deliveries.full_since.map_or(Duration::ZERO, |_| STALL_TIMEOUT);

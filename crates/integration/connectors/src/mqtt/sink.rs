@@ -109,7 +109,8 @@ impl MqttSink {
     async fn connect(&self) -> Result<Arc<SharedConnection>, ConnectorError> {
         let connection = self.client.connect().await?;
         if connection.peer.endpoint != self.endpoint {
-            let (own, other) = (&self.endpoint, &connection.peer.endpoint);
+            let own = &self.endpoint;
+            let other = &connection.peer.endpoint;
             return Err(ConnectorError::new(format!("the sink is for {own}, but its source for {other}; use one url")));
         }
         Ok(connection)
@@ -184,7 +185,8 @@ impl MqttSink {
 
     /// Returns the packet id, or the outcome of a record that is not sent.
     fn publish(&mut self, publisher: &Publisher<'_>, record: &SinkRecord) -> Result<u16, RecordOutcome> {
-        let (connection, topic) = (publisher.connection, self.settings.prefixes.apply(&record.topic));
+        let connection = publisher.connection;
+        let topic = self.settings.prefixes.apply(&record.topic);
         if self.skips_known_topics && connection.update(|state| state.retained.contains(&topic)) {
             return Err(RecordOutcome::Delivered);
         }
@@ -196,7 +198,8 @@ impl MqttSink {
             Some(Loop::Paused) => return Err(RecordOutcome::Unavailable(PAUSE_REASON.to_owned())),
             Some(Loop::Suspected) if !self.has_logged_loop => {
                 self.has_logged_loop = true;
-                let (via, address) = (&*record.via, &*record.record.address);
+                let via = &*record.via;
+                let address = &*record.record.address;
                 tracing::warn!(via, address, "a bridge repeats what this sink sends; check for a loop");
             }
             _ => {}
@@ -280,9 +283,11 @@ fn reorderable(batch: &[SinkRecord]) -> &[SinkRecord] {
 
 /// A message that overtook a refused one is sent again, so that the newest one arrives last.
 fn repeat_overtakers(batch: &[SinkRecord], outcomes: &mut [RecordOutcome]) {
-    let (mut waiting, mut retained_topics) = (HashSet::new(), HashSet::<&String>::new());
+    let mut waiting = HashSet::new();
+    let mut retained_topics = HashSet::<&String>::new();
     for (record, outcome) in batch.iter().zip(outcomes) {
-        let (key, retain) = ((&record.topic, &record.key), record.record.message.retain);
+        let key = (&record.topic, &record.key);
+        let retain = record.record.message.retain;
         let has_overtaken = waiting.contains(&key) || (retain && retained_topics.contains(&record.topic));
         if has_overtaken && *outcome == RecordOutcome::Delivered {
             *outcome = RecordOutcome::Unsettled;
@@ -312,10 +317,12 @@ impl Sink for MqttSink {
         if batch.iter().any(is_from_bridge) {
             self.resolve_broker(&connection).await;
         }
-        let (publisher, peer) = (connection.publisher().await, &connection.peer);
+        let publisher = connection.publisher().await;
+        let peer = &connection.peer;
         // Only an MQTT 5 PUBACK can refuse one message while the connection, and the next message, continue.
         let is_strict = self.settings.strict_order && peer.version == MqttVersion::V5 && peer.limits.supports_qos_1;
-        let (mut records, stop_at) = (Vec::new(), Instant::now() + SEND_TIME_MAX);
+        let mut records = Vec::new();
+        let stop_at = Instant::now() + SEND_TIME_MAX;
         loop {
             let rest = &batch[records.len()..];
             let (part, exclusive) =

@@ -95,7 +95,8 @@ impl MqttSource {
         connection.ensure_open()?;
         if Instant::now() >= self.resubscribe_at {
             self.resubscribe_at = Instant::now() + RESUBSCRIBE_INTERVAL;
-            let (version, is_bridge) = (connection.peer.version, self.settings.bridge);
+            let version = connection.peer.version;
+            let is_bridge = self.settings.bridge;
             for (id, filter) in (1..).zip(&self.settings.filters) {
                 if (is_new || self.refused.contains_key(&id)) && self.subscribing.insert(id) {
                     connection
@@ -112,7 +113,8 @@ impl MqttSource {
 
     /// Follows the SUBSCRIBE packets, so that a topic of both an old and a new filter has no gap.
     fn unsubscribe_removed(&mut self, connection: &SharedConnection) -> Result<(), String> {
-        let (version, is_bridge) = (connection.peer.version, self.settings.bridge);
+        let version = connection.peer.version;
+        let is_bridge = self.settings.bridge;
         let removed = self.history.begin_removal(&self.settings.filters);
         let mut ids = (1..=SUBSCRIBE_ID_MAX).rev();
         for (filter, id) in removed.iter().zip(&mut ids) {

@@ -168,7 +168,8 @@ async fn explain_setup(
     error: &ServerError,
 ) -> Result<Failure, Failure> {
     let found = transaction.query(&["ROLLBACK".into(), statement(ROLE_AND_SCHEMA, [name])]).await?.remove(1);
-    let (role, schema) = (found.get(0, "role").unwrap_or_default(), found.get(0, "schema"));
+    let role = found.get(0, "role").unwrap_or_default();
+    let schema = found.get(0, "schema");
     let positions = match &settings.position_table {
         Some(table) => TableName::parse(table)?.to_string(),
         None => format!("{}rollcall_positions", schema.map(|schema| format!("{schema}.")).unwrap_or_default()),

@@ -35,7 +35,8 @@ impl Login {
         if url.has_several_hosts() {
             url.target_session = TargetSession::ReadWrite;
         }
-        let (mode, settings) = (url.effective_ssl_mode(self.tls.is_some()), self.tls.clone().unwrap_or_default());
+        let mode = url.effective_ssl_mode(self.tls.is_some());
+        let settings = self.tls.clone().unwrap_or_default();
         let verification = Verification::new(mode >= SslMode::VerifyCa, mode == SslMode::VerifyFull);
         let tls = (mode != SslMode::Disable).then(|| context.tls_with_verification(&settings, verification));
         Ok(Config {
@@ -74,7 +75,8 @@ impl Database {
     }
 
     pub(super) fn shared(settings: &PostgresSinkSettings, context: Context) -> Arc<Self> {
-        let (mut database, mut shared) = (Database::private(settings, context), SHARED.lock());
+        let mut database = Database::private(settings, context);
+        let mut shared = SHARED.lock();
         shared.retain(|other| other.strong_count() > 0);
         for other in shared.iter().filter_map(Weak::upgrade) {
             if other.login == database.login && other.context.secrets_dir == database.context.secrets_dir {

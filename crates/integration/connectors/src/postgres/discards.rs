@@ -54,7 +54,8 @@ pub(super) fn checked_cells(
     let json = json::of_payload(payload);
     let fields = Fields::new(record, &json, mapping.has_json_template);
     let cells = mapping.cells_of(&fields)?;
-    let (read, lacks_field) = (fields.read.get(), cells.contains(&None));
+    let read = fields.read.get();
+    let lacks_field = cells.contains(&None);
     // A list of columns that are all filled omits the rest on purpose.
     let may_omit = !mapping.is_by_name && !lacks_field;
     if read.whole_output {
@@ -107,7 +108,8 @@ pub(super) fn of_rules(mapping: &Mapping, outputs: &NamedOutputs) -> Option<Stri
         let is_of_message = matches!(column.field.keys.as_slice(), [name] if is_built_in(&name.to_ascii_lowercase()));
         is_of_message || column.field.is_variable || column.is_client_id || has_output(column)
     };
-    let (is_full, has_payload) = (mapping.columns.iter().all(is_filled), outputs.names.contains("payload"));
+    let is_full = mapping.columns.iter().all(is_filled);
+    let has_payload = outputs.names.contains("payload");
     let takes_all =
         mapping.columns.iter().any(|one| one.field.keys == ["payload"] && (one.field.is_variable || !has_payload));
     if takes_all || (!mapping.is_by_name && (is_full || has_payload || !outputs.is_complete)) {

@@ -35,7 +35,8 @@ impl Row {
 /// Puts the first row of every key first, then the second ones, and so on. Statements can then be large although each
 /// may have a key only once. Keys are sorted, so that streams with common keys cannot deadlock.
 pub(super) fn order<'a>(mapping: &Mapping, rows: &'a [Row]) -> Vec<&'a Row> {
-    let (mut ordered, mut counts) = (Vec::from_iter(rows), BTreeMap::new());
+    let mut ordered = Vec::from_iter(rows);
+    let mut counts = BTreeMap::new();
     // With a generated key column, rows that differ here may still have the same key.
     if !mapping.key.is_empty() && mapping.key.len() == mapping.key_names.len() {
         let rank = |row: &'a Row| {
@@ -50,7 +51,8 @@ pub(super) fn order<'a>(mapping: &Mapping, rows: &'a [Row]) -> Vec<&'a Row> {
 /// Splits the rows into those of each statement.
 pub(super) fn split<'a>(mapping: &Mapping, mut rows: &'a [&'a Row]) -> Vec<&'a [&'a Row]> {
     let row_parameters = mapping.columns.len() + mapping.key.len();
-    let (mut parts, rows_max) = (Vec::new(), STATEMENT_ROWS_MAX.min(PARAMETERS_MAX / row_parameters).max(1));
+    let mut parts = Vec::new();
+    let rows_max = STATEMENT_ROWS_MAX.min(PARAMETERS_MAX / row_parameters).max(1);
     while let Some(first) = rows.first() {
         let mut keys = BTreeSet::new();
         let fits = |row: &&'a Row| {
@@ -80,7 +82,8 @@ pub(super) fn upsert(mapping: &Mapping, rows: &[&Row], existing: Existing) -> St
     let is_used = |column: &usize| !mapping.is_by_name || rows.iter().any(|row| row.cells[*column].is_some());
     let columns: Vec<_> = (0..mapping.columns.len()).filter(is_used).collect();
     let names: Vec<_> = columns.iter().map(|column| mapping.columns[*column].sql_name.as_str()).collect();
-    let (mut values, mut parameters) = (String::new(), Vec::with_capacity(rows.len() * columns.len()));
+    let mut values = String::new();
+    let mut parameters = Vec::with_capacity(rows.len() * columns.len());
     let kept = kept_columns(mapping, &names);
     for row in rows {
         let mut separator = if values.is_empty() { "(" } else { ",(" };
@@ -104,7 +107,8 @@ pub(super) fn upsert(mapping: &Mapping, rows: &[&Row], existing: Existing) -> St
         values.push(')');
     }
     let list = names.iter().copied().chain(kept.iter().map(String::as_str)).collect::<Vec<_>>().join(",");
-    let (table, conflict) = (&mapping.table.name, on_conflict(mapping, &names, existing));
+    let table = &mapping.table.name;
+    let conflict = on_conflict(mapping, &names, existing);
     let sql = format!("INSERT INTO {table} AS t ({list}) OVERRIDING SYSTEM VALUE VALUES {values}{conflict}");
     Statement::with_parameters(sql, parameters)
 }

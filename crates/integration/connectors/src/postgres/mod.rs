@@ -114,7 +114,8 @@ pub async fn skip(
         transaction.begin([]).await?;
         let positions = PositionTable::find_or_create(&mut transaction, settings).await?;
         transaction.commit([]).await?;
-        let (stream, batch) = (stream_of(record), slice::from_ref(record));
+        let stream = stream_of(record);
+        let batch = slice::from_ref(record);
         let (mut position, _) = positions.lock(&mut transaction, &stream, &[record.sequence], []).await?;
         let earlier = position.outcomes(batch).remove(0);
         if earlier == RecordOutcome::Unsettled {
@@ -237,10 +238,9 @@ impl PostgresSink {
             let store = |outcomes: &[RecordOutcome]| {
                 tables.positions.store(&stream, position.after(batch, outcomes, self.removed_before))
             };
-            let (mapping, mut rows) = (
-                &tables.mapping,
-                Batch { records: batch, outputs: &outputs, known_columns: &self.known_columns, discards: Vec::new() },
-            );
+            let mapping = &tables.mapping;
+            let mut rows =
+                Batch { records: batch, outputs: &outputs, known_columns: &self.known_columns, discards: Vec::new() };
             let written = match attempt {
                 Attempt::Together => self.writer.write(transaction, mapping, &mut rows, earlier, store).await,
                 Attempt::Singly => {
@@ -295,7 +295,8 @@ impl Sink for PostgresSink {
     fn set_removed_before(&mut self, stream: &str, sequence: u64) {
         let stream = format!("{}/{stream}", self.via);
         if stream != self.stream {
-            (self.stream, self.committed_before) = (stream, 0);
+            self.stream = stream;
+            self.committed_before = 0;
             self.discarded.clear();
         }
         self.removed_before = sequence;
@@ -307,7 +308,8 @@ impl Sink for PostgresSink {
     }
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
-        let (database, largest) = (self.database.clone(), batch.iter().map(SinkRecord::size).max().unwrap_or(0));
+        let database = self.database.clone();
+        let largest = batch.iter().map(SinkRecord::size).max().unwrap_or(0);
         let timeout = transfer_timeout(timeout_of(&self.settings), largest);
         let sent = async {
             let is_retry = batch.iter().all(|record| self.failed_keys.contains(&record.key));

@@ -187,7 +187,8 @@ mod tests {
     fn the_stored_form_is_stable() {
         let stored = r#"{"next":4,"newest_ms":9,"gaps":{"1":2},"rejected":{"why":[2]}}"#;
         let position: Position = serde_json::from_str(stored).unwrap();
-        let (written, new) = (RecordOutcome::Delivered, RecordOutcome::Unsettled);
+        let written = RecordOutcome::Delivered;
+        let new = RecordOutcome::Unsettled;
         let expected = [written.clone(), new.clone(), RecordOutcome::Rejected("why".into()), written, new];
         assert_eq!([0, 1, 2, 3, 4].map(|sequence| position.outcome(sequence)), expected);
         assert_eq!(serde_json::to_string(&position).unwrap(), stored);

@@ -127,7 +127,8 @@ impl PositionTable {
     }
 
     pub(super) fn store(&self, stream: &str, mut position: Position) -> Vec<Statement> {
-        let (name, mut statements) = (&self.name, Vec::new());
+        let name = &self.name;
+        let mut statements = Vec::new();
         for pages in &position.obsolete {
             let [start, end] = [pages.start, pages.end].map(|number| page_key(stream, number));
             statements.push(statement(&format!("DELETE FROM {name} WHERE {IS_IN_PAGE_RANGE}"), [&start, &end]));

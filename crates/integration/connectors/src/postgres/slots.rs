@@ -59,7 +59,8 @@ impl SinkSlots {
             None => (Sizing::Sinks, REGULAR_SLOTS, RESERVED_SLOTS),
         };
         let regular = Pool::new(regular, sizing, config);
-        let (reserved, probation) = (regular.overflow(reserved), Semaphore::new(PROBATION_SLOTS));
+        let reserved = regular.overflow(reserved);
+        let probation = Semaphore::new(PROBATION_SLOTS);
         SinkSlots::with_login(Arc::new(LoginSlots { regular, reserved, probation }))
     }
 
@@ -162,8 +163,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hung_sinks_leave_a_slot_free_once_each_has_had_a_time_slice() {
-        let (healthy, mut tasks) =
-            (SinkSlots::new(NonZeroU8::new(12), || Err(String::new())), tokio::task::JoinSet::<()>::new());
+        let healthy = SinkSlots::new(NonZeroU8::new(12), || Err(String::new()));
+        let mut tasks = tokio::task::JoinSet::<()>::new();
         for _ in 0..120 {
             let hung = healthy.sibling();
             tasks.spawn(async move {

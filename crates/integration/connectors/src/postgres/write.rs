@@ -95,10 +95,12 @@ pub(super) async fn write_singly(
     mut outcomes: Vec<RecordOutcome>,
     store: impl Fn(&[RecordOutcome]) -> Vec<Statement>,
 ) -> Result<Vec<RecordOutcome>, Error> {
-    let (records, mut keys) = (batch.records, BTreeSet::new());
+    let records = batch.records;
+    let mut keys = BTreeSet::new();
     let rows = new_rows(mapping, batch, &mut outcomes, |index| keys.insert(&records[index].key));
     let rows = insert::order(mapping, &rows);
-    let (parts, start) = (Vec::from_iter(rows.chunks(1)), start_statements(transaction, SKIP_LOCKED_TIMEOUT));
+    let parts = Vec::from_iter(rows.chunks(1));
+    let start = start_statements(transaction, SKIP_LOCKED_TIMEOUT);
     let mut errors = try_parts(transaction, mapping, &parts, start, may_be_due_to_row).await?;
     let mut others_succeed = false;
     if errors.iter().flatten().any(depends_on_others) {

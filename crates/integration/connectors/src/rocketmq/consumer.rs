@@ -234,7 +234,8 @@ async fn find_targets(
 ) -> Result<(BTreeSet<Target>, Option<ConnectorError>), ConnectorError> {
     let queries: Vec<_> = topics.iter().map(|topic| connection.route(topic)).collect();
     let results = join_all(queries).await;
-    let (mut targets, mut problems) = (BTreeSet::new(), Vec::new());
+    let mut targets = BTreeSet::new();
+    let mut problems = Vec::new();
     for (topic, result) in topics.iter().zip(results) {
         match result {
             Ok(queues) => {

@@ -82,7 +82,8 @@ fn without_controls(text: &str) -> String {
 
 pub(super) fn decode(message: Message) -> SourceRecord {
     let Message { topic, mut properties, system, body } = message;
-    let (topic, system) = (topic.unwrap_or_default().name, system.unwrap_or_default());
+    let topic = topic.unwrap_or_default().name;
+    let system = system.unwrap_or_default();
     let payload = if properties.remove(EMPTY_PROPERTY).is_some() && body == EMPTY_BODY {
         Vec::new()
     } else if system.body_encoding == protocol::ENCODING_COMPRESSED {

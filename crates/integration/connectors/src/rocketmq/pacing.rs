@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn polls_grow_on_a_fast_link_and_shrink_on_a_slow_one() {
-        let (mut pacing, now) = (Pacing::default(), Instant::now());
+        let mut pacing = Pacing::default();
+        let now = Instant::now();
         for expected in [2, 4, 8, 16, 32, 32] {
             pacing.observe(pacing.messages, Duration::ZERO, now);
             assert_eq!((pacing.messages, pacing.invisible_time(now)), (expected, INVISIBLE_TIME_MIN));
@@ -65,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_message_that_timed_out_gets_more_time_even_after_fast_ones() {
-        let (mut pacing, now) = (Pacing::default(), Instant::now());
+        let mut pacing = Pacing::default();
+        let now = Instant::now();
         pacing.observe(0, Duration::from_secs(12), now);
         pacing.observe(1, Duration::ZERO, now);
         assert_eq!(pacing.invisible_time(now), Duration::from_secs(48));

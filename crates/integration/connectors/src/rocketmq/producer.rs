@@ -126,7 +126,8 @@ fn assign<'a>(
     let mut lanes: Vec<Lane<'a>> = Vec::new();
     let mut indexes = HashMap::new();
     for (position, record) in batch.iter().enumerate() {
-        let (topic, bytes) = (record.topic.as_str(), record.record.message.payload.len());
+        let topic = record.topic.as_str();
+        let bytes = record.record.message.payload.len();
         if let Some(problem) = topic_problem(topic) {
             progress.reject(position, format!("the topic {} is invalid: {problem}", quoted(topic)));
             continue;
@@ -170,7 +171,8 @@ async fn send_lanes(
 ) -> Result<(), ConnectorError> {
     // The requests share one connection, so any of them may wait for the largest message.
     let largest = lanes.iter().flat_map(|lane| &lane.messages).map(|(_, message)| message.encoded_len()).max();
-    let (limit, began) = (transfer_timeout(REQUEST_TIMEOUT, largest.unwrap_or(0)), Instant::now());
+    let limit = transfer_timeout(REQUEST_TIMEOUT, largest.unwrap_or(0));
+    let began = Instant::now();
     let mut outage = None;
     let mut waiting = VecDeque::from(lanes);
     let mut in_flight = FuturesUnordered::new();
@@ -235,7 +237,8 @@ async fn send_next<'a>(
     lane: Lane<'a>,
     limit: Duration,
 ) -> (Lane<'a>, usize, Result<(), Failure>) {
-    let (mut messages, mut bytes) = (Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut bytes = 0;
     for (_, message) in lane.messages.iter().take(if lane.is_batched { lane.messages_max } else { 1 }) {
         bytes += message.encoded_len();
         if bytes > REQUEST_BYTES_MAX && !messages.is_empty() {

@@ -61,7 +61,9 @@ impl Routes {
         if self.missing_since.len() > CACHED_TOPICS_MAX {
             self.missing_since.clear();
         }
-        let (mut routes, mut stale, mut missing) = (HashMap::new(), Vec::new(), Vec::new());
+        let mut routes = HashMap::new();
+        let mut stale = Vec::new();
+        let mut missing = Vec::new();
         for name in names {
             match self.seen.get(name) {
                 Some((route, expiry)) if Instant::now() < *expiry => drop(routes.insert(name, route.clone())),

@@ -27,6 +27,7 @@ impl Signer {
 /// Returns the current time in UTC, such as `20260131T235959Z`.
 pub(super) fn date_time() -> String {
     let now = UtcDateTime::now();
-    let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.as_hms());
+    let (year, month, day) = now.to_calendar_date();
+    let (hour, minute, second) = now.as_hms();
     format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }

@@ -67,7 +67,8 @@ pub(crate) fn record(topic: &str, key: &str, payload: impl Into<Vec<u8>>) -> Sin
         address: "127.0.0.1:1".into(),
         message: Arc::new(message),
     };
-    let (topic, key) = (topic.to_owned(), key.to_owned());
+    let topic = topic.to_owned();
+    let key = key.to_owned();
     SinkRecord {
         stream: "stream".into(),
         sequence: 0,
@@ -99,7 +100,8 @@ pub(crate) fn numbered(topic: &str, sequences: Range<u64>) -> Vec<SinkRecord> {
 
 /// Asserts that [`numbered`] records are complete, and that their first copies are in order per key.
 pub(crate) fn assert_ordered(stored: &[StoredRecord], count: u64) {
-    let (mut seen, mut last) = (HashSet::new(), HashMap::new());
+    let mut seen = HashSet::new();
+    let mut last = HashMap::new();
     for record in stored {
         let sequence: u64 = record.header("rollcall-sequence").unwrap().parse().unwrap();
         assert_eq!(record.value.as_deref(), Some(format!("{sequence:0256}").as_bytes()));
@@ -132,7 +134,8 @@ pub(crate) async fn send(sink: &mut dyn Sink, batch: &[SinkRecord]) -> Vec<(usiz
 
 /// Retries until a batch is settled, and returns the rejections.
 pub(crate) async fn send_with_retries(sink: &mut dyn Sink, batch: &[SinkRecord]) -> Vec<(usize, String)> {
-    let (began, mut total) = (Instant::now(), BatchOutcome::default());
+    let began = Instant::now();
+    let mut total = BatchOutcome::default();
     total.records.resize(batch.len(), RecordOutcome::Unsettled);
     loop {
         let (positions, unsettled): (Vec<usize>, Vec<_>) =
@@ -186,7 +189,8 @@ fn assert_message(message: &str, phrase: &str) {
 
 /// Receives at least `count` records without acknowledging them.
 pub(crate) async fn receive(source: &mut dyn Source, count: usize) -> Vec<SourceRecord> {
-    let (began, mut records) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut records = Vec::new();
     while records.len() < count {
         assert!(began.elapsed() < PROMPTLY, "received {} of {count} records", records.len());
         records.extend(source.receive().await.unwrap());

@@ -281,7 +281,8 @@ async fn tls_works_and_check_sends_no_request() {
 #[tokio::test]
 async fn each_connection_failure_has_its_own_message() {
     let certificates = Certificates::new("other.example");
-    let (plain, tls) = (responding("200 OK").await, Server::start_tls(&certificates).await);
+    let plain = responding("200 OK").await;
+    let tls = Server::start_tls(&certificates).await;
     let (_socket, closed) = closed_port();
     for (scheme, port, more, reason) in [
         ("http", closed, json!({}), "connection refused"),

@@ -134,7 +134,8 @@ async fn key_partitions_keeps_keys_in_place(server: &Kafka) {
 }
 
 async fn a_missing_fixed_topic_is_an_outage(server: &Kafka) {
-    let (mut sink, batch) = (fixed_sink(&server.address(), "fixed", json!({})), numbered("fixed", 0..10));
+    let mut sink = fixed_sink(&server.address(), "fixed", json!({}));
+    let batch = numbered("fixed", 0..10);
     assert!(sink.check().await.unwrap_err().message.contains("does not exist"));
     assert!(sink.send(&batch).await.error.unwrap().message.contains("does not exist"));
     server.create_topic("fixed", 1, &[]);
@@ -194,7 +195,8 @@ async fn missing_authorization_is_an_outage(server: &Kafka) {
 async fn outages_lose_and_reorder_nothing(server: &mut Kafka) {
     server.create_topic("outage", 3, &[]);
     let [mut sink, mut idle, mut lost] = std::array::from_fn(|_| sink(&server.address(), json!({})));
-    let (batch, unknown) = (numbered("outage", 0..3000), [record("unknown", "key", "value")]);
+    let batch = numbered("outage", 0..3000);
+    let unknown = [record("unknown", "key", "value")];
     assert_eq!(send(&mut *sink, &batch[..1000]).await, []);
     assert_rejected(&send_with_retries(&mut *lost, &unknown).await, &[(0, "not exist")]);
     idle.check().await.unwrap();
@@ -361,7 +363,8 @@ async fn latest_skips_only_the_past(server: &Kafka) {
     server.create_topic("latest", 1, &[]);
     server.produce("latest", &[StoredRecord::new("key", "old")]);
     let open = || source(&server.address(), "latest", json!({"start_from": "latest"}));
-    let (mut source, began) = (open(), Instant::now());
+    let mut source = open();
+    let began = Instant::now();
     // Records are skipped until the source has joined its group.
     let received = loop {
         server.produce("latest", &[StoredRecord::new("key", format!("{:?}", began.elapsed()))]);
@@ -376,7 +379,9 @@ async fn latest_skips_only_the_past(server: &Kafka) {
     server.add_partitions("latest", 3);
     let added: Vec<_> = (0..20).map(|key| StoredRecord::new(format!("key-{key}").as_str(), "added")).collect();
     server.produce("latest", &added);
-    let (mut successor, mut all, began) = (open(), Vec::new(), Instant::now());
+    let mut successor = open();
+    let mut all = Vec::new();
+    let began = Instant::now();
     while all.iter().filter(|payload| *payload == "added").count() < added.len() {
         all.extend(payloads(&successor.receive().await.unwrap()));
         assert!(began.elapsed() < PROMPTLY, "{all:?}");

@@ -38,7 +38,8 @@ async fn subscribed(port: u16, cluster_id: &str, more: Value) -> Box<dyn Source>
 /// Receives and acknowledges at least `count` records.
 async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<SourceRecord> {
     const EMPTY_BATCHES_MAX: usize = 5;
-    let (mut records, mut empty_batches) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut empty_batches = 0;
     while records.len() < count {
         let batch = source.receive().await.unwrap();
         empty_batches += usize::from(batch.is_empty());
@@ -106,7 +107,9 @@ async fn payload_retain_and_properties_cross_the_bridge() {
         pair("mqtt-message-id", &batch[0].record.id.to_string()),
     ]);
     properties.expiry_s = received[0].properties.expiry_s.filter(|seconds| *seconds > 500).or(Some(600));
-    let (topic, payload, qos) = ("t/é".into(), b"text".into(), Some(QoS::AtLeastOnce));
+    let topic = "t/é".into();
+    let payload = b"text".into();
+    let qos = Some(QoS::AtLeastOnce);
     assert_eq!(
         received[0],
         SourceRecord { topic, key: String::new(), payload, qos, retain: true, properties, ..SourceRecord::default() }
@@ -144,7 +147,8 @@ async fn invalid_and_oversized_records_are_rejected_alone() {
 async fn a_new_source_receives_what_was_not_acknowledged_and_no_retained_message_again() {
     for more in [json!({}), json!({"version": "3.1.1"})] {
         let Some(broker) = Mosquitto::open() else { return };
-        let (mut sink, batch) = (sink(broker.port, json!({})), numbered("t/a", 3));
+        let mut sink = sink(broker.port, json!({}));
+        let batch = numbered("t/a", 3);
         let mut first = subscribed(broker.port, "there", more.clone()).await;
         sink.send(&batch[..1]).await;
         assert_eq!(payloads(&first.receive().await.unwrap()), ["0"]);

@@ -52,7 +52,8 @@ impl Target {
 
 fn config(hosts: &str, parameters: &str) -> Config {
     let url = DatabaseUrl::parse(&format!("postgres://{hosts}/{DATABASE}?{parameters}")).unwrap();
-    let (user, password) = (USERNAME.to_owned(), Some(PASSWORD.to_owned()));
+    let user = USERNAME.to_owned();
+    let password = Some(PASSWORD.to_owned());
     Config { url, user, password, tls: None, ca_option: "", connect_timeout: PROMPTLY }
 }
 

@@ -124,7 +124,8 @@ async fn order_per_key_holds(server: &RocketMq) {
     let mut sink = sink(&server.endpoint(), json!({"batch_requests": true}));
     for (topic, count) in [("NORMAL", 10_000), ("FIFO", 2000)] {
         server.create_topic(topic, 4, topic);
-        let (records, began) = (numbered(topic, 0..count), Instant::now());
+        let records = numbered(topic, 0..count);
+        let began = Instant::now();
         for batch in records.chunks(2000) {
             assert_eq!(send(&mut *sink, batch).await, []);
         }
@@ -324,7 +325,8 @@ async fn fifo_messages_return_in_order(server: &RocketMq, login: &Value) {
     let open = || source(&server.endpoint(), "ordered", login.clone());
     receive(&mut *open(), 1).await;
 
-    let (mut source, mut records) = (open(), Vec::new());
+    let mut source = open();
+    let mut records = Vec::new();
     while records.len() < batch.len() {
         records.extend(receive(&mut *source, 1).await);
         source.acknowledge().await.unwrap();

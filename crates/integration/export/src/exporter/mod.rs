@@ -69,7 +69,9 @@ impl Exporter {
         log: Option<Arc<dyn InboxLog>>,
         catalog: &ResourceCatalog,
     ) -> Self {
-        let (rules, sinks, history) = (catalog.watch(), catalog.watch(), catalog.watch());
+        let rules = catalog.watch();
+        let sinks = catalog.watch();
+        let history = catalog.watch();
         let no_record = Arc::new(EncodedRecord(Vec::new()));
         Exporter {
             config,
@@ -151,7 +153,8 @@ impl Exporter {
         // New sinks take effect before new rules, so this order finds every sink of these rules.
         let rules = self.rules.load();
         let mut results = SmallVec::<[_; 2]>::new();
-        let (group, sinks) = (log.group_of(&record.client_id), self.sinks.load());
+        let group = log.group_of(&record.client_id);
+        let sinks = self.sinks.load();
         let fields = RecordFields::new(record).on_node(&self.config.node_name);
         let empty = Export {
             record: self.no_record.clone(),
@@ -188,9 +191,11 @@ impl Exporter {
             }
             Ok(())
         };
-        let (mut dead_letters, mut unevaluated) = (Vec::new(), 0);
+        let mut dead_letters = Vec::new();
+        let mut unevaluated = 0;
         // All `SELECT *` rules and the history share one copy.
-        let (mut unchanged, mut exports) = (empty.clone(), Vec::new());
+        let mut unchanged = empty.clone();
+        let mut exports = Vec::new();
         let mut passing = SmallVec::<[_; 2]>::new();
         for rule in matching_rules(&rules, &record.message.topic) {
             let evaluation = Evaluation::new(context, rule, &fields, None);
@@ -325,7 +330,8 @@ impl Exporter {
         if let Some(share) = usage.shares.get(name) {
             return *share;
         }
-        let (total, sinks) = (self.config.spool_bytes.min(usage.disk.bytes), self.sinks.load());
+        let total = self.config.spool_bytes.min(usage.disk.bytes);
+        let sinks = self.sinks.load();
         let space = total - Option::as_ref(&self.history.load()).map_or(0, |one| shares::history_reserve(total, one));
         let used: Vec<_> = sinks
             .iter()
@@ -441,7 +447,8 @@ impl Exporter {
             };
             if let Some(InboxQueryResponse::Spools(spools)) = response {
                 // The group does not know the records that still wait on this node.
-                let (queued, mut usage) = (log.queued_spool_bytes(group), self.usage.lock());
+                let queued = log.queued_spool_bytes(group);
+                let mut usage = self.usage.lock();
                 usage.set(group, &spools);
                 queued.iter().for_each(|(id, bytes)| usage.add(group, id, *bytes));
             }

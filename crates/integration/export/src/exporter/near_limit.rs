@@ -27,7 +27,8 @@ impl Exporter {
             return self.is_full(name, sink, true);
         }
         let mut usage = self.usage.lock();
-        let (limit, used) = (self.share_of(name, &mut usage).min(sink.spool_bytes_max), usage.of_sink(name));
+        let limit = self.share_of(name, &mut usage).min(sink.spool_bytes_max);
+        let used = usage.of_sink(name);
         if !is_near(used, limit) {
             return false;
         }
@@ -60,7 +61,8 @@ impl Exporter {
     /// Returns the backpressure from the republish sinks of these records, from 0 to 1000. A slow subscriber would slow a
     /// direct publisher down, so it must not just fill the spool. If the waiting topics are known, only they get any.
     pub fn republish_pressure(&self, planned: &PlannedExports) -> u32 {
-        let (sinks, mut highest) = (self.sinks.load(), 0);
+        let sinks = self.sinks.load();
+        let mut highest = 0;
         for records in planned.exports.chunk_by(|one, next| one.spools == next.spools) {
             for spool in &records[0].spools {
                 let SpoolId::Sink(name) = spool else { continue };
@@ -69,7 +71,8 @@ impl Exporter {
                 };
                 let Some(sink) = sinks.get(name).filter(is_paced) else { continue };
                 let mut usage = self.usage.lock();
-                let (limit, used) = (self.share_of(name, &mut usage).min(sink.spool_bytes_max), usage.of_sink(name));
+                let limit = self.share_of(name, &mut usage).min(sink.spool_bytes_max);
+                let used = usage.of_sink(name);
                 if pressure(used, limit) <= highest {
                     continue;
                 }
@@ -137,7 +140,9 @@ mod tests {
 
     #[test]
     fn a_flood_through_three_nodes_ends_close_to_the_limit() {
-        let (limit, mut stored, mut queues) = (1024 * MIB, 0, [0_u64; 3]);
+        let limit = 1024 * MIB;
+        let mut stored = 0;
+        let mut queues = [0_u64; 3];
         for _ in 0..200 {
             for queued in &mut queues {
                 while *queued < 128 * MIB

@@ -37,7 +37,8 @@ impl Exporter {
     #[must_use]
     pub fn split(&self, planned: &PlannedExports) -> Option<(PlannedExports, Vec<PlannedExports>)> {
         self.groups_of(planned).find(|group| *group != planned.group)?;
-        let (mut exports, mut others) = (planned.exports.clone(), Vec::<PlannedExports>::new());
+        let mut exports = planned.exports.clone();
+        let mut others = Vec::<PlannedExports>::new();
         for Export { record, unix_ms, spools, .. } in &mut exports {
             spools.retain(|spool| {
                 let Some(group) = self.pinned_group(spool).filter(|group| *group != planned.group) else { return true };
@@ -67,7 +68,8 @@ impl Exporter {
         planned: &PlannedExports,
         operation_bytes: usize,
     ) -> Option<(PlannedExports, Vec<PlannedExports>)> {
-        let (split, group) = (self.split(planned), planned.group);
+        let split = self.split(planned);
+        let group = planned.group;
         if split.as_ref().map_or(planned, |(own, _)| own).fits_with(operation_bytes) {
             return split;
         }

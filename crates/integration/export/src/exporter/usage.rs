@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn a_report_replaces_only_the_estimate_for_its_group() {
-        let (mut usage, sink) = (SpoolUsage::default(), SpoolId::Sink("out".into()));
+        let mut usage = SpoolUsage::default();
+        let sink = SpoolId::Sink("out".into());
         usage.add(InboxGroup(0), &sink, 1);
         usage.add(InboxGroup(1), &sink, 20);
         let spool = Spool { tail: SpoolPosition { offset: 300, sequence: 1 }, ..Spool::default() };

@@ -21,11 +21,13 @@ fn compile(body: Value) -> Versioned<Vec<CompiledRule>> {
 }
 
 fn message() -> Record {
-    let (user, content_type) = (vec![("site".to_owned(), "7".to_owned())], Some("text/plain".to_owned()));
+    let user = vec![("site".to_owned(), "7".to_owned())];
+    let content_type = Some("text/plain".to_owned());
     let properties = MessageProperties { user, content_type, ..MessageProperties::default() };
     let payload = br#"{"all":[0,2,5]}"#.to_vec();
     let message = Arc::new(Message { topic: "t".to_owned(), payload, qos: QoS::AtLeastOnce, retain: true, properties });
-    let (id, client_id) = (MessageId::new(1, 2, 3), ClientId::new("car").unwrap());
+    let id = MessageId::new(1, 2, 3);
+    let client_id = ClientId::new("car").unwrap();
     Record { id, client_id, username: "fleet".into(), address: "127.0.0.1".into(), message }
 }
 
@@ -35,7 +37,9 @@ fn context(record: &Record) -> Context<'_> {
 
 /// Returns the outputs, followed by the failure.
 fn publish(body: Value) -> Vec<EncodedRecord> {
-    let (record, rules, sinks) = (message(), compile(body), Sinks::new());
+    let record = message();
+    let rules = compile(body);
+    let sinks = Sinks::new();
     let evaluation = Evaluation::new(context(&record), &rules[0], &RecordFields::new(&record).on_node("first"), None);
     let failure = evaluation.failure_reason().map(|reason| evaluation.failure_letter(reason));
     evaluation.outputs(&sinks).map(|(_, encoded)| encoded).chain(failure).collect()
@@ -101,7 +105,8 @@ fn an_output_without_its_input_or_its_rule_is_sent_as_it_is() {
 #[test]
 fn each_sink_of_a_shared_record_has_its_own_rule() {
     let named = |name: &str| (name.to_owned(), serde_json::from_value(rule(PASSING)).unwrap());
-    let (record, rules) = (message(), RuleKind::compile(vec![named("a"), named("r")]));
+    let record = message();
+    let rules = RuleKind::compile(vec![named("a"), named("r")]);
     let spools = ["other", "out"].map(|name| SpoolId::Sink(name.into()));
     let stored = context(&record).encode_unchanged(&[(&rules[0], 0..1), (&rules[1], 1..2)], &spools);
     assert_eq!(retry(rule(EACH), &stored).records, publish(rule(EACH)));

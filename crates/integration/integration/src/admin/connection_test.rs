@@ -34,7 +34,8 @@ pub(super) async fn run(
     name: &str,
     settings: ConnectorSettings,
 ) -> Result<Vec<String>, ConnectorError> {
-    let (context, settings) = (context(node, name), connection_owner(node, settings)?);
+    let context = context(node, name);
+    let settings = connection_owner(node, settings)?;
     let check = async {
         let began = Instant::now();
         let result = match &settings {
@@ -125,7 +126,8 @@ fn exact_client(settings: &ConnectorSettings, context: Context) -> Option<(&str,
 
 /// Ignores the address, because one broker can have several.
 fn is_in_use(node: &Integration, client_id: &str) -> bool {
-    let (sinks, sources) = (node.sinks.load(), node.sources.load());
+    let sinks = node.sinks.load();
+    let sources = node.sources.load();
     let has_id = |target: &SourceTarget| match target {
         SourceTarget::Mqtt(mqtt) => mqtt.client_id.as_deref() == Some(client_id),
         _ => false,

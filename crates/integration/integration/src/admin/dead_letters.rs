@@ -88,17 +88,22 @@ async fn clear_spools(
     action: DeadLetterAction,
     cursor: Option<&str>,
 ) -> Result<ClearedDeadLetters, IntegrationError> {
-    let (is_retry, deadline) = (action == DeadLetterAction::Retry, Instant::now() + CLEAR_DURATION);
+    let is_retry = action == DeadLetterAction::Retry;
+    let deadline = Instant::now() + CLEAR_DURATION;
     let ends = ends(&id, &groups, cursor).ok_or(IntegrationError::InvalidCursor)?;
-    let (mut cleared, mut lacks_space) = (ClearedDeadLetters::default(), false);
+    let mut cleared = ClearedDeadLetters::default();
+    let mut lacks_space = false;
     let sink: Option<&str> = if let SpoolId::DeadLetters(name) = &id { Some(name) } else { None };
     let status_sink = sink.filter(|sink| resync::status_sinks(node).contains(*sink));
     let retried_sink = sink.filter(|_| is_retry);
     for (group, &end) in groups.iter().zip(&ends) {
-        let (spool, mut read) = (group.get(&id), group.pending(&id, RETRY_BYTES));
+        let spool = group.get(&id);
+        let mut read = group.pending(&id, RETRY_BYTES);
         let mut from = spool.head;
         while from.sequence < end && Instant::now() < deadline {
-            let (mut letters, mut to, mut batch) = (Vec::new(), spool.tail, None);
+            let mut letters = Vec::new();
+            let mut to = spool.tail;
+            let mut batch = None;
             if is_retry || status_sink.is_some() {
                 read.offsets.start = from.offset;
                 let page =

@@ -42,7 +42,8 @@ fn select(
     times: RangeInclusive<u64>,
     filter: impl Fn(&Record) -> bool + Send + Sync + 'static,
 ) -> Result<Select<Record>, IntegrationError> {
-    let (ages, age_ms_max) = (Clock::of(&node.replication).ages(), age_ms_max(node)?);
+    let ages = Clock::of(&node.replication).ages();
+    let age_ms_max = age_ms_max(node)?;
     Ok(Arc::new(move |encoded| {
         let record =
             decode_record(encoded).filter(|record| times.contains(&record.id.time().unix_ms()) && filter(record))?;
@@ -52,7 +53,8 @@ fn select(
 
 pub(super) async fn messages(node: &Integration, query: HistoryQuery) -> Result<Page<Record>, IntegrationError> {
     let HistoryQuery { from_ms, to_ms, filter, cursor, limit } = query;
-    let (times, select) = (from_ms..=to_ms, select(node, from_ms..=to_ms, move |record| filter(record))?);
+    let times = from_ms..=to_ms;
+    let select = select(node, from_ms..=to_ms, move |record| filter(record))?;
     let groups = node.replication.groups().inbox_groups();
     let located = try_join_all(groups.map(|group| locate(node, group, SpoolId::MessageHistory, &times))).await?;
     let reads = located.into_iter().map(|(read, _)| read).collect();

@@ -31,7 +31,8 @@ impl RetryBatch {
         letters: &mut Vec<EncodedRecord>,
         deadline: Instant,
     ) -> Result<Option<Self>, IntegrationError> {
-        let (exporter, name) = (node.broker.exporter.clone(), sink.to_owned());
+        let exporter = node.broker.exporter.clone();
+        let name = sink.to_owned();
         let limit = exporter.spool_limit(sink, node.sinks.load().get(sink).ok_or(IntegrationError::NotFound)?);
         let decoded: Vec<_> = letters.iter().map(DeadLetter::decode).collect();
         let evaluate = move || {
@@ -95,7 +96,8 @@ fn size(records: &[EncodedRecord]) -> u64 {
 /// Outputs can be much larger than their letters, and must leave space for publishers. A spool that is full of dead
 /// letters drains only through a retry, so it accepts a batch whenever the previous one is delivered.
 async fn has_space(node: &Integration, sink: &str, growth: u64, limit: u64) -> Result<bool, IntegrationError> {
-    let (mut used, mut backlog) = (0, 0);
+    let mut used = 0;
+    let mut backlog = 0;
     for group in GroupSpools::of_all(node).await? {
         let spools = SinkSpools::of(&group.spools, sink);
         used += spools.bytes();

@@ -41,7 +41,8 @@ impl<T: Send + 'static> GroupScan<T> {
                 return Ok(());
             }
         };
-        let (select, mut offset) = (select.clone(), self.read.offsets.start);
+        let select = select.clone();
+        let mut offset = self.read.offsets.start;
         let scan = move || {
             let mut selected = VecDeque::new();
             for record in records {
@@ -66,7 +67,8 @@ fn resume(reads: &mut [SpoolRead], cursor: &str) -> Option<()> {
     let mut parts = cursor.split('.');
     for read in reads {
         let (number, offset) = parts.next()?.split_once('-')?;
-        let (number, offset): (u64, u64) = (number.parse().ok()?, offset.parse().ok()?);
+        let number: u64 = number.parse().ok()?;
+        let offset: u64 = offset.parse().ok()?;
         if number == read.number {
             read.offsets.start = read.offsets.start.max(offset);
         }
@@ -83,7 +85,9 @@ pub(super) async fn page<T: Send + 'static>(
 ) -> Result<Page<T>, IntegrationError> {
     cursor.map_or(Some(()), |cursor| resume(&mut reads, cursor)).ok_or(IntegrationError::InvalidCursor)?;
     let mut scans: Vec<_> = reads.into_iter().map(|read| GroupScan { read, selected: VecDeque::new() }).collect();
-    let (deadline, mut items, mut bytes) = (Instant::now() + PAGE_DURATION, Vec::new(), 0);
+    let deadline = Instant::now() + PAGE_DURATION;
+    let mut items = Vec::new();
+    let mut bytes = 0;
     while items.len() < limit && bytes < PAGE_BYTES_MAX {
         // The oldest record is known only once every group has one or has none left.
         if let Some(scan) = scans.iter_mut().find(|scan| scan.needs_read()) {

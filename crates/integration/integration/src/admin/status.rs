@@ -43,7 +43,8 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
 }
 
 pub(crate) fn of_source(node: &Integration, name: &str, source: &CompiledSource, group: &GroupSpools) -> SourceStatus {
-    let (own, dead) = (group.get(&SpoolId::Source(name.into())), group.get(&SpoolId::SourceDeadLetters(name.into())));
+    let own = group.get(&SpoolId::Source(name.into()));
+    let dead = group.get(&SpoolId::SourceDeadLetters(name.into()));
     let retrying = own.pending_records();
     let is_retry_failing = retrying > 0 && matches!(dead.health, Health::Failing(_));
     SourceStatus {

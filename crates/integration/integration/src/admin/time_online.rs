@@ -65,7 +65,8 @@ impl Period {
             None => {}
         }
         // A connection ends when the next one starts, at the latest.
-        let (mut total, mut limit) = (0, u64::MAX);
+        let mut total = 0;
+        let mut limit = u64::MAX;
         for (epoch, (start, end)) in by_epoch.into_iter().rev() {
             let end = end.or_else(|| self.unrecorded().find(|gap| gap.to_ms > start).map(|gap| gap.from_ms));
             let end = end.unwrap_or(limit).min(limit);
@@ -90,7 +91,9 @@ impl Period {
     }
 
     fn recorded_ms(&self, start: u64, end: u64) -> u64 {
-        let (mut start, end, mut total) = (start.max(*self.times.start()), end.min(*self.times.end()), 0);
+        let mut start = start.max(*self.times.start());
+        let end = end.min(*self.times.end());
+        let mut total = 0;
         for gap in self.unrecorded() {
             total += gap.from_ms.min(end).saturating_sub(start);
             start = start.max(gap.to_ms);

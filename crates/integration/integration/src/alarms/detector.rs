@@ -38,7 +38,8 @@ pub(super) struct Detector {
 
 impl Detector {
     pub(super) fn update(&mut self, sample: Sample, now: Instant) -> Vec<Alarm> {
-        let (baseline, mut alarms) = (self.baseline.replace(0), Vec::new());
+        let baseline = self.baseline.replace(0);
+        let mut alarms = Vec::new();
         self.sinks.retain(|name, _| sample.sinks.contains_key(name));
         for (name, status) in sample.sinks {
             let watch = self.sinks.entry(name.clone()).or_insert_with(|| SinkWatch::new(baseline));
@@ -125,7 +126,8 @@ impl SinkWatch {
                 Health::Failing(error) => format!(": {error}"),
                 _ => String::new(),
             };
-            let (seconds, pending) = (self.lag.as_secs(), status.pending);
+            let seconds = self.lag.as_secs();
+            let pending = status.pending;
             raise(AlarmKind::SinkLagging, format!("is {seconds} s behind, with {pending} pending records{cause}"));
         }
         if status.dead > 0 {
@@ -139,7 +141,8 @@ impl SinkWatch {
         let dropped = self.drops.observe(status.dropped_spool_full, now).map(|n| format!("has dropped {n} records"));
         let full = self.full.lasting(Duration::ZERO).map(|(_, text)| text);
         if let Some(text) = dropped.as_deref().or(full) {
-            let (used, limit) = (status.spool_bytes, status.spool_bytes_max);
+            let used = status.spool_bytes;
+            let limit = status.spool_bytes_max;
             let hint = "the limit depends on spool_bytes_max, integration.spool_bytes and the free disk space";
             raise(AlarmKind::SinkFull, format!("{text}; its spool uses {used} of {limit} bytes; {hint}"));
         }
@@ -200,7 +203,8 @@ mod tests {
     /// Repeats each sample for its number of seconds, and compares the alarms at the end of that period.
     #[track_caller]
     fn assert_alarms(periods: &[(u64, &Sample, &str)]) {
-        let (mut detector, mut now) = (Detector::default(), Instant::now());
+        let mut detector = Detector::default();
+        let mut now = Instant::now();
         for (index, &(seconds, sample, expected)) in periods.iter().enumerate() {
             let mut alarms = Vec::new();
             for _ in 0..seconds / INTERVAL_S {
@@ -234,7 +238,8 @@ mod tests {
 
     #[test]
     fn dead_letters_raise_an_alarm_although_the_sink_is_connected() {
-        let (dead, alarm) = (sink(SinkStatus { dead: 1, ..healthy() }), "sink_dead_letters:out");
+        let dead = sink(SinkStatus { dead: 1, ..healthy() });
+        let alarm = "sink_dead_letters:out";
         assert_alarms(&[(5, &dead, alarm), (600, &dead, alarm), (20, &sink(None), alarm), (5, &sink(healthy()), "")]);
     }
 
@@ -246,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_failing_sink_has_an_alarm_even_if_it_connects_for_a_moment() {
-        let (down, up) = (sink(SinkStatus { health: refused(), ..healthy() }), sink(healthy()));
+        let down = sink(SinkStatus { health: refused(), ..healthy() });
+        let up = sink(healthy());
         assert_alarms(&[(20, &down, ""), (5, &up, ""), (10, &down, "sink_failing:out"), (10, &up, "")]);
         assert_alarms(&[(60, &sink(SinkStatus { is_enabled: false, health: refused(), ..healthy() }), "")]);
     }
@@ -288,7 +294,8 @@ mod tests {
     #[test]
     fn a_source_that_fails_never_connects_or_drops_has_an_alarm() {
         for health in [refused(), Health::Connecting] {
-            let (enabled, disabled) = (source(true, health.clone(), 0), source(false, health, 0));
+            let enabled = source(true, health.clone(), 0);
+            let disabled = source(false, health, 0);
             assert_alarms(&[(30, &enabled, ""), (5, &enabled, "source_failing:in"), (10, &disabled, "")]);
         }
         let new = source(true, Health::Connected, 3);

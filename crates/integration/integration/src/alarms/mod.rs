@@ -51,7 +51,9 @@ impl IntegrationAlarms {
 }
 
 async fn sample_connectors(node: &Integration) -> Sample {
-    let (sinks, sources, mut sample) = (node.sinks.load_full(), node.sources.load_full(), Sample::default());
+    let sinks = node.sinks.load_full();
+    let sources = node.sources.load_full();
+    let mut sample = Sample::default();
     if sinks.is_empty() && sources.is_empty() {
         return sample;
     }

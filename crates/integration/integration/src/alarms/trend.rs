@@ -60,7 +60,9 @@ impl Failure {
         self.samples.push_back((now, cause.is_some()));
         self.intermittent = self.intermittent.take().filter(|(at, _)| now < *at + INTERMITTENT_RECOVERY_PERIOD);
         let Some(cause) = cause else { return };
-        let (mut failed, mut starts, mut was_failing) = (Duration::ZERO, 0, false);
+        let mut failed = Duration::ZERO;
+        let mut starts = 0;
+        let mut was_failing = false;
         for (&(before, _), &(at, is_failing)) in self.samples.iter().zip(self.samples.iter().skip(1)) {
             if is_failing {
                 failed += (at - before).min(SAMPLE_DURATION_MAX);
@@ -75,7 +77,8 @@ impl Failure {
             failed > INTERMITTENT_PERIOD / 2 && starts >= INTERMITTENT_STARTS_MIN
         };
         if is_intermittent {
-            let (failed, period) = (failed.as_secs(), INTERMITTENT_PERIOD.as_secs());
+            let failed = failed.as_secs();
+            let period = INTERMITTENT_PERIOD.as_secs();
             self.intermittent = Some((now, format!("has been failing for {failed} of the last {period} s: {cause}")));
         }
     }

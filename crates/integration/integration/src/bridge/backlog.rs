@@ -89,11 +89,13 @@ impl Backlog {
 
     /// Returns true if the backlog has shrunk.
     fn update(&mut self, spools: &SinkSpools, now: Instant) -> bool {
-        let (count, delivered) = (remaining(spools, self.end), spools.delivered().min(self.delivered_max));
+        let count = remaining(spools, self.end);
+        let delivered = spools.delivered().min(self.delivered_max);
         let has_shrunk = count < self.remaining;
         let since = if has_shrunk || delivered > self.delivered { now } else { self.refused_since.unwrap_or(now) };
         self.refused_since = is_refusal(&spools.main.health).then_some(since);
-        (self.remaining, self.delivered) = (self.remaining.min(count), delivered);
+        self.remaining = self.remaining.min(count);
+        self.delivered = delivered;
         has_shrunk
     }
 
@@ -110,7 +112,8 @@ async fn wait_for_groups(
     revision: u64,
     mut connector: Option<Box<dyn Sink>>,
 ) -> Vec<InboxGroup> {
-    let (mut backlogs, mut stalled_since) = (BTreeMap::<InboxGroup, Backlog>::new(), Instant::now());
+    let mut backlogs = BTreeMap::<InboxGroup, Backlog>::new();
+    let mut stalled_since = Instant::now();
     let state_of = |group| async move {
         let placement = placement::in_group(&leader.node, group, name).await.filter(|one| one.pinned == pinned)?;
         Some((group, placement, spools_in(leader, group, name).await?))
@@ -171,7 +174,9 @@ mod tests {
     #[test]
     fn a_backlog_includes_deferred_records_but_no_newer_ones() {
         let mut spools = SinkSpools::of(&BTreeMap::new(), "up");
-        (spools.main.head.sequence, spools.main.tail.sequence, spools.retries.tail.sequence) = (7, 100, 2);
+        spools.main.head.sequence = 7;
+        spools.main.tail.sequence = 100;
+        spools.retries.tail.sequence = 2;
         assert_eq!((remaining(&spools, 10), remaining(&spools, 5)), (5, 2));
     }
 
@@ -181,7 +186,8 @@ mod tests {
         spools.main.tail.sequence = 10;
         let mut now = Instant::now();
         let mut backlog = Backlog::new(10, &spools, now);
-        let (refused, busy) = (REFUSAL_TEXTS[0], "refused a message: reason 0x97, quota exceeded");
+        let refused = REFUSAL_TEXTS[0];
+        let busy = "refused a message: reason 0x97, quota exceeded";
         for (error, delivered, expected) in [
             (busy, 0, false),
             (busy, 0, false),
@@ -193,7 +199,8 @@ mod tests {
             ("connection refused", 30, false),
         ] {
             now += REFUSED_TIMEOUT;
-            (spools.main.health, spools.retries.dropped) = (Health::Failing(error.into()), delivered);
+            spools.main.health = Health::Failing(error.into());
+            spools.retries.dropped = delivered;
             assert!(!backlog.update(&spools, now));
             assert_eq!(backlog.is_refused(now), expected);
         }

@@ -60,7 +60,8 @@ pub(crate) async fn store_page(
     exports: Vec<Export>,
     update: ResyncUpdate,
 ) {
-    let (partition, spool) = (update.partition, SpoolId::Sink(update.sink_name()));
+    let partition = update.partition;
+    let spool = SpoolId::Sink(update.sink_name());
     let revision = leader.inspect(|spools| spools.page_revision(partition));
     if change_group(leader, group, PinnedChange::Page { partition, cursor, spool, exports }).await {
         leader.try_change(SpoolChange::Pinned(PinnedChange::Progress { revision, update })).await;
@@ -93,7 +94,8 @@ mod tests {
             spools: spools.iter().map(|name| SpoolId::Sink((*name).into())).collect(),
             dropped: dropped.iter().map(|name| SpoolId::Sink((*name).into())).collect(),
         };
-        let (mut batch, mut later) = (PinnedEvents::default(), export(&["a", "b"], &[]));
+        let mut batch = PinnedEvents::default();
+        let mut later = export(&["a", "b"], &[]);
         batch.keep_dropping(&mut export(&["a"], &["b"]));
         batch.keep_dropping(&mut later);
         assert_eq!(later, export(&["a"], &["b"]));

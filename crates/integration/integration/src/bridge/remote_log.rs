@@ -70,7 +70,8 @@ impl SinkLog for RemoteLog {
 
     async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
         let mut read = self.state.pending(&SpoolId::Sink(self.name.clone()), bytes_max);
-        (read.number, read.offsets) = (spool.number, offset..spool.tail.offset);
+        read.number = spool.number;
+        read.offsets = offset..spool.tail.offset;
         let page = read_spool(self.leader.node.replication.groups(), &read).await?;
         if let SpoolPage::Records(records) = page {
             placement::stop_if_changed(&self.leader.node, &self.name, &self.settings, self.state.group).await;

@@ -103,12 +103,14 @@ impl Resender<'_> {
 
     async fn wait_for_spool(&mut self, id: SpoolId) {
         let spool = self.leader.spool(&id);
-        let (mut head, mut moved_at) = (spool.head.sequence, Instant::now());
+        let mut head = spool.head.sequence;
+        let mut moved_at = Instant::now();
         while head < spool.tail.sequence && self.blocked_at.get(&id) != Some(&head) {
             sleep(RETRY_DELAY).await;
             let current = self.leader.spool(&id).head.sequence;
             if current != head {
-                (head, moved_at) = (current, Instant::now());
+                head = current;
+                moved_at = Instant::now();
             } else if moved_at.elapsed() >= BACKLOG_TIMEOUT {
                 self.blocked_at.insert(id.clone(), head);
             }
@@ -145,7 +147,10 @@ impl Resender<'_> {
     }
 
     async fn send_page(&mut self, connection: u64, mut batch: Vec<SinkRecord>) -> Option<()> {
-        let (mut backoff, mut attempts, mut refused, mut reason) = (Backoff::default(), 0, 0, String::new());
+        let mut backoff = Backoff::default();
+        let mut attempts = 0;
+        let mut refused = 0;
+        let mut reason = String::new();
         let client = self.client;
         let is_connected = || client.connection_number() == Some(connection);
         while !batch.is_empty() && attempts < ATTEMPTS_MAX {
@@ -154,7 +159,8 @@ impl Resender<'_> {
             if !is_connected() {
                 break;
             }
-            let (before, mut outcomes) = (batch.len(), self.sink.send(&batch).await.records.into_iter());
+            let before = batch.len();
+            let mut outcomes = self.sink.send(&batch).await.records.into_iter();
             batch.retain(|record| match outcomes.next().unwrap_or_default() {
                 RecordOutcome::Delivered | RecordOutcome::Expired => false,
                 RecordOutcome::Unsettled => true,
@@ -164,7 +170,8 @@ impl Resender<'_> {
                 }
                 RecordOutcome::Rejected(why) | RecordOutcome::Refused(why) => {
                     self.excluded.extend((!is_connected()).then(|| record.topic.clone()));
-                    (refused, reason) = (refused + 1, why);
+                    refused = refused + 1;
+                    reason = why;
                     false
                 }
             });

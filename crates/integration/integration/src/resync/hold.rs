@@ -78,7 +78,8 @@ async fn any_group_has_resync(leader: &GroupLeader, sink: &Arc<str>) -> bool {
 
 /// Returns `None` if the advance cannot be split there.
 async fn start_of_last_record(leader: &GroupLeader, advance: &Advance) -> Option<SpoolPosition> {
-    let (spool, mut position) = (leader.spool(&advance.spool), advance.from);
+    let spool = leader.spool(&advance.spool);
+    let mut position = advance.from;
     (advance.moved.is_empty() && position.sequence + 1 < advance.to.sequence).then_some(())?;
     loop {
         let records = leader.read(&spool, position.offset, READ_BYTES_MAX).await.ok()?;

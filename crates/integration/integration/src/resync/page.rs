@@ -96,7 +96,8 @@ mod tests {
     }
 
     fn alert(number: u64, cleared: Option<ClearReason>) -> Arc<FeedEntry> {
-        let (entry, condition) = (connect("a", 11), AlertCondition::Offline { for_s: 1 });
+        let entry = connect("a", 11);
+        let condition = AlertCondition::Offline { for_s: 1 };
         let alert = Alert {
             id: AlertId { raised_at_ms: 1, partition: PartitionId(0), number },
             rule: Arc::new(AlertRule { name: "down".into(), fleet: "all".into(), condition, group: false }),
@@ -110,7 +111,8 @@ mod tests {
 
     #[test]
     fn an_alert_is_not_repeated_after_its_clear_and_is_never_a_status() {
-        let (mut statuses, mut alerts) = (page_at_10(), Page { kind: ResyncKind::Alerts, ..page_at_10() });
+        let mut statuses = page_at_10();
+        let mut alerts = Page { kind: ResyncKind::Alerts, ..page_at_10() };
         alerts.found.clients = [1, 2].map(|number| (ClientId::new("a").unwrap(), Some(alert(number, None)))).to_vec();
         for entry in [connect("a", 11), alert(2, Some(ClearReason::Resolved)), alert(3, None)] {
             statuses.observe(&entry);

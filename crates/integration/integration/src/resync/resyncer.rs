@@ -53,7 +53,8 @@ impl Resyncer {
 
     /// Returns records and their progress, which the caller must store before any event after `cursor`.
     pub(crate) async fn next_page(&mut self, cursor: FeedPosition) -> Option<(Vec<Export>, ResyncUpdate)> {
-        let (node, partition) = (self.leader.node.clone(), self.partition);
+        let node = self.leader.node.clone();
+        let partition = self.partition;
         if self.page.is_none() {
             let mut waiting = self.waiting_keys();
             if waiting.is_empty() {
@@ -74,7 +75,8 @@ impl Resyncer {
                 eligible[kind as usize].contains(&sink)
             });
             let (key, selection) = self.choose(waiting).await?;
-            let ((kind, sink), queries) = (ResyncKind::parse_key(&key), node.replication.queries());
+            let (kind, sink) = ResyncKind::parse_key(&key);
+            let queries = node.replication.queries();
             let found = match kind {
                 ResyncKind::Statuses => queries.last_transitions(partition, selection.clone()).await,
                 ResyncKind::Alerts => queries.open_alerts(partition, selection.clone()).await,
@@ -144,7 +146,8 @@ impl Resyncer {
 
     /// Returns the spool that gets the pages. For a sink with a single connection, it may be in another group.
     async fn spool_of(&self, name: &Arc<str>) -> Option<Spool> {
-        let (node, id) = (&self.leader.node, SpoolId::Sink(name.clone()));
+        let node = &self.leader.node;
+        let id = SpoolId::Sink(name.clone());
         match node.broker.exporter.pinned_group(&id) {
             Some(group) if group != self.leader.group => {
                 Some(timeout(SPOOL_QUERY_TIMEOUT, GroupSpools::of(node, group)).await.ok()?.ok()?.get(&id))
@@ -156,11 +159,14 @@ impl Resyncer {
     /// Returns the records for the first clients of the page, and the number of their items. They cost no quota,
     /// because they would take it from the devices that return after a restore.
     fn plan(&self, page: &Page) -> Option<(Vec<Export>, usize)> {
-        let (node, id) = (&self.leader.node, SpoolId::Sink(page.sink.clone()));
+        let node = &self.leader.node;
+        let id = SpoolId::Sink(page.sink.clone());
         let limit = node.broker.exporter.spool_limit(&page.sink, node.sinks.load().get(&page.sink)?);
         let partitions = u64::from(node.replication.groups().topology().partitions.max(1));
         let bytes_max = PAGE_BYTES_MAX.min(limit / SPOOL_SHARE_DIVISOR / partitions);
-        let (mut exports, mut bytes, mut count) = (Vec::new(), 0, 0);
+        let mut exports = Vec::new();
+        let mut bytes = 0;
+        let mut count = 0;
         // A spool's first export names its stream. The old time of an alert would repeat a name from before a restore.
         let unix_ms = wall_clock().unix_ms();
         // The progress is a client id, so the alerts of one client stay together.

@@ -44,7 +44,8 @@ impl LetterCursor {
         if delivered > self.last_delivered {
             self.due = self.last_tail;
         }
-        (self.last_tail, self.last_delivered) = (tail, delivered);
+        self.last_tail = tail;
+        self.last_delivered = delivered;
     }
 }
 
@@ -81,7 +82,8 @@ async fn request_due(leader: &GroupLeader, sink: &Arc<str>, cursors: &mut BTreeM
 /// a deletion atomically with it, and this moves them to the groups of their partitions.
 async fn forward_requests(leader: &GroupLeader, sink: &Arc<str>, partitions: &[PartitionId]) -> Option<()> {
     let id = SpoolId::DeadLetters(sink.clone());
-    let (dead, mut forwarded) = (leader.spool(&id), Vec::new());
+    let dead = leader.spool(&id);
+    let mut forwarded = Vec::new();
     for &partition in partitions {
         let stored = leader.inspect(|spools| {
             spools.resyncs().of(partition).find(|(name, _)| *name == sink).map(|(_, resync)| resync.clone())

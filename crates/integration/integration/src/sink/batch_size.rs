@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn stragglers_get_larger_batches_only_on_a_free_link() {
-        let (mut size, now) = (BatchSize::new(Instant::now()), Instant::now());
+        let mut size = BatchSize::new(Instant::now());
+        let now = Instant::now();
         assert_eq!(size.bytes_with_stragglers(now), INITIAL_BYTES);
         size.after_overtaking(now);
         assert_eq!(size.bytes_with_stragglers(now), OVERTAKING_BYTES);

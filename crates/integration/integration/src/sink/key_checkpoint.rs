@@ -30,7 +30,8 @@ impl Checkpoint {
     /// Returns `None` if it has another fingerprint.
     fn decode(stored: &EncodedRecord, expected: u64) -> Option<Self> {
         let mut numbers = stored.0.as_chunks::<8>().0.iter().copied().map(u64::from_le_bytes);
-        let (fingerprint, end) = (numbers.next()?, numbers.next()?);
+        let fingerprint = numbers.next()?;
+        let end = numbers.next()?;
         (fingerprint == expected).then(|| Checkpoint { fingerprint, end, keys: numbers.collect() })
     }
 }
@@ -44,7 +45,8 @@ pub(super) struct KeyCheckpoints {
 
 impl KeyCheckpoints {
     pub(super) fn new(sink: &Arc<str>, settings: &CompiledSink) -> Self {
-        let (id, key_templates) = (SpoolId::RetryKeys(sink.clone()), settings.key_templates());
+        let id = SpoolId::RetryKeys(sink.clone());
+        let key_templates = settings.key_templates();
         KeyCheckpoints { id, key_templates, end: 0 }
     }
 
@@ -68,7 +70,8 @@ impl KeyCheckpoints {
     }
 
     fn due(&self, retries: &Spool, progress: &Progress) -> Option<Checkpoint> {
-        let (keys, end) = (progress.deferred_keys()?, retries.tail.offset);
+        let keys = progress.deferred_keys()?;
+        let end = retries.tail.offset;
         let is_outdated = end >= self.end + INTERVAL_BYTES;
         (is_outdated && retries.pending_bytes() >= INTERVAL_BYTES && keys.len() <= KEYS_MAX).then(|| Checkpoint {
             fingerprint: self.fingerprint(retries),

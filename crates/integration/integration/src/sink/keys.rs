@@ -33,7 +33,8 @@ impl Indexed {
     #[inline(always)]
     fn of(id: u64, key: &Key) -> Self {
         let Some(first) = key.first() else { return Indexed::default() };
-        let (class, failure) = (key.class(), key.failure());
+        let class = key.class();
+        let failure = key.failure();
         let rank = Rank { round: failure.map_or(0, |failure| failure.round), sequence: first.sequence, id };
         Indexed {
             current: if matches!(class, Some(Class::Current)) { key.usage } else { Usage::default() },

@@ -100,7 +100,8 @@ pub(crate) struct ReplicatedLog {
 
 impl ReplicatedLog {
     pub(crate) fn new(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledSink>) -> Self {
-        let (id, retries) = (SpoolId::Sink(name.clone()), SpoolId::Retries(name.clone()));
+        let id = SpoolId::Sink(name.clone());
+        let retries = SpoolId::Retries(name.clone());
         ReplicatedLog {
             changes: leader.watch(),
             pinned: placement::pinned_group(&leader.node, &name, &settings),

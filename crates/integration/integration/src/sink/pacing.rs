@@ -109,7 +109,9 @@ impl Pacing {
 
     /// Keeps what the previous machine has learned about the target. A skipped record may have caused the pause.
     pub(super) fn inherit(&mut self, previous: Pacing, is_skip: bool) {
-        (self.size, self.rate_limit, self.working_until) = (previous.size, previous.rate_limit, previous.working_until);
+        self.size = previous.size;
+        self.rate_limit = previous.rate_limit;
+        self.working_until = previous.working_until;
         if !is_skip {
             self.paused_until = previous.paused_until;
         }
@@ -145,7 +147,9 @@ impl Pacing {
     }
 
     fn adapt_size(&mut self, sent: &Sent, summary: &Summary, now: Instant) {
-        let (kind, bytes, elapsed) = (sent.kind, summary.answered_bytes, sent.elapsed);
+        let kind = sent.kind;
+        let bytes = summary.answered_bytes;
+        let elapsed = sent.elapsed;
         let is_due_to_keys = now < self.working_until && (kind == SendKind::ConcurrentRetry || summary.failed > 0);
         match sent.outcome.error {
             None if kind == SendKind::Straggler => self.size.after_straggler_response(elapsed, now),
@@ -158,11 +162,13 @@ impl Pacing {
 
     fn apply_retry_after(&mut self, sent: &Sent, summary: &Summary, now: Instant) -> Option<Instant> {
         let error = sent.outcome.error.as_ref()?;
-        let (requested, is_retry) = (error.retry_after?, sent.kind.is_retry());
+        let requested = error.retry_after?;
+        let is_retry = sent.kind.is_retry();
         // If the delay of such a retry is for all keys after all, their next batch gets it too.
         let is_for_keys = self.suspects_keys || (is_retry && self.has_delivered_since_retry);
         if !is_for_keys {
-            (self.paused_until, self.rate_limit) = (self.paused_until.max(now + requested), RateLimit::new());
+            self.paused_until = self.paused_until.max(now + requested);
+            self.rate_limit = RateLimit::new();
         } else if error.is_rate_limit && !is_retry {
             self.paused_until = self.paused_until.max(now + self.rate_limit.after_limit(summary.delivered, requested));
         }

@@ -54,7 +54,8 @@ impl RateLimit {
     }
 
     pub(super) fn after_delivery(&mut self, delivered: usize) {
-        (self.records, self.streak) = (self.records.saturating_mul(2), self.streak.saturating_add(delivered));
+        self.records = self.records.saturating_mul(2);
+        self.streak = self.streak.saturating_add(delivered);
         let disproof = if self.was_pause_short { DISPROOF_AFTER_SHORT_PAUSE } else { DISPROOF_AFTER_LONG_PAUSE };
         if self.streak >= disproof {
             self.limits = 0;
@@ -65,7 +66,9 @@ impl RateLimit {
     /// Takes the number of records that the limited batch has delivered. Returns how long all keys wait.
     pub(super) fn after_limit(&mut self, delivered: usize, requested: Duration) -> Duration {
         let longest = (requested / REQUESTED_DELAY_DIVISOR).clamp(LONGEST_DELAY_MIN, LONGEST_DELAY_MAX);
-        (self.records, self.limits, self.streak) = (delivered.max(1), self.limits + 1, 0);
+        self.records = delivered.max(1);
+        self.limits = self.limits + 1;
+        self.streak = 0;
         let pause = if self.is_shared() && self.limits.is_multiple_of(SHORT_PAUSE_PERIOD) {
             FIRST_DELAY
         } else {

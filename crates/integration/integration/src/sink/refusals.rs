@@ -93,7 +93,9 @@ mod tests {
     #[test]
     fn only_new_deliveries_on_the_same_connection_lead_to_a_dead_letter() {
         for (per_retry, expected) in [(0, None), (1, Some(6))] {
-            let (mut policy, mut refusals, start) = (RefusalPolicy::default(), Refusals::default(), Instant::now());
+            let mut policy = RefusalPolicy::default();
+            let mut refusals = Refusals::default();
+            let start = Instant::now();
             let last_retry = (0..20_u64).find(|&retry| {
                 let now = start + Duration::from_secs(10 * retry);
                 policy.observe_connection(5 + per_retry * retry, now);
@@ -107,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_failing_key_gets_no_dead_letter_while_other_keys_fail_too() {
-        let (mut policy, now) = (RefusalPolicy::default(), Instant::now());
+        let mut policy = RefusalPolicy::default();
+        let now = Instant::now();
         policy.consecutive.insert(1, CONSECUTIVE_MAX);
         for (failed_key, gives_up) in [(2, false), (1, true)] {
             policy.finish_batch(true, now);

@@ -87,7 +87,8 @@ impl RetainedJournal {
     }
 
     fn removal_of(&self, old: &Spool) -> SpoolChange {
-        let (spool, number) = (self.id.clone(), old.number);
+        let spool = self.id.clone();
+        let number = old.number;
         SpoolChange::Advance(Advance { spool, number, from: old.head, to: old.tail, moved: Vec::new() })
     }
 }

@@ -99,7 +99,8 @@ impl RetrySpool {
     pub(super) async fn update_mark(&self, log: &mut impl SinkLog, sink: &Arc<str>) {
         let end = self.compaction.as_ref().map(|compaction| compaction.end.offset);
         if compaction_mark::decode(&log.retry_spool()) != end {
-            let (spool, health) = (SpoolId::Retries(sink.clone()), compaction_mark::encode(end));
+            let spool = SpoolId::Retries(sink.clone());
+            let health = compaction_mark::encode(end);
             log.change(SpoolChange::Report { spool, health, published: 0, dropped: 0 }).await;
         }
     }
@@ -138,7 +139,8 @@ impl RetrySpool {
         if self.index.last_key_value().is_none_or(|(_, offset)| self.scanned.offset >= offset + INDEX_INTERVAL_BYTES) {
             self.index.insert(sequence, self.scanned.offset);
         }
-        (self.scanned, self.last_sequence) = (self.scanned.after(stored), sequence);
+        self.scanned = self.scanned.after(stored);
+        self.last_sequence = sequence;
     }
 
     /// Reads the next records from a sequence number on. The last page ends at `head`, that of the sink's spool.
@@ -150,7 +152,8 @@ impl RetrySpool {
         head: SpoolPosition,
     ) -> io::Result<Option<Page>> {
         let indexed = self.index.range(..=from).next_back().map_or(0, |(_, offset)| *offset);
-        let (mut offset, mut records) = (indexed.max(self.spool.head.offset), Vec::new());
+        let mut offset = indexed.max(self.spool.head.offset);
+        let mut records = Vec::new();
         while records.is_empty() && offset < self.spool.tail.offset {
             let page = log.read(&self.spool, offset, PAGE_BYTES).await?;
             if page.is_empty() {
@@ -186,7 +189,8 @@ impl RetrySpool {
                 return Ok(None);
             }
             self.index.clear();
-            (self.settled, self.compaction) = (0, Some(Compaction::until(self.spool.tail)));
+            self.settled = 0;
+            self.compaction = Some(Compaction::until(self.spool.tail));
         }
         let bytes_max = if self.is_compacting() { COMPACTION_STEP_BYTES } else { PAGE_BYTES };
         let page = log.read(&self.spool, self.spool.head.offset, bytes_max).await?;
@@ -196,7 +200,8 @@ impl RetrySpool {
         }
         let mut removal = Removal::up_to(self.spool.head);
         for (stored, Deferred { sequence, record }) in page.into_iter().zip(decoded) {
-            let (key, end) = (renderer.key_of(sequence, &record), removal.to.after(&stored));
+            let key = renderer.key_of(sequence, &record);
+            let end = removal.to.after(&stored);
             let is_kept = self.compaction.as_ref().is_some_and(|compaction| compaction.kept.contains(&key));
             if machine.progress.is_settled(sequence) || !(is_kept || machine.keys.owner(key, sequence).is_some()) {
                 if !machine.progress.remove_deferred(key, sequence, &mut removal) {

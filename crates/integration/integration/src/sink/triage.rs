@@ -45,7 +45,9 @@ impl Triage {
     /// Starts or continues a triage. Only a batch starts a new round, not each of its stragglers.
     pub(super) fn failed(&mut self, is_batch: bool, now: Instant) {
         if self.failed_at.replace(now).is_none() {
-            (self.number, self.round, self.deliveries) = (self.number + 1, 1, 0);
+            self.number = self.number + 1;
+            self.round = 1;
+            self.deliveries = 0;
         } else if is_batch {
             // A failure ends the oldest key's turn too.
             self.deliveries %= DELIVERIES_PER_OLDEST_PROBE;
@@ -89,7 +91,8 @@ mod tests {
     #[test]
     fn the_oldest_key_gets_one_probe_after_several_deliveries() {
         let probe = |triage: &Triage| triage.order([(10, 0), (11, 1)].into_iter(), true).concat()[0].1;
-        let (mut triage, now) = (Triage::default(), Instant::now());
+        let mut triage = Triage::default();
+        let now = Instant::now();
         for _ in 0..DELIVERIES_PER_OLDEST_PROBE {
             triage.failed(true, now);
             assert_eq!(probe(&triage), 1);

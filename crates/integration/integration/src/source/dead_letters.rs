@@ -23,7 +23,8 @@ pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, mut letters: 
 }
 
 async fn append(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>, is_retry: bool) {
-    let (id, queue) = (SpoolId::SourceDeadLetters(source.clone()), SpoolId::Source(source.clone()));
+    let id = SpoolId::SourceDeadLetters(source.clone());
+    let queue = SpoolId::Source(source.clone());
     let mut letters = letters.into_iter();
     while !letters.as_slice().is_empty() {
         let used = leader.spool(&id).pending_bytes() + leader.spool(&queue).pending_bytes();
@@ -40,7 +41,9 @@ async fn append(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRec
 
 /// Returns the letters for one log entry, and the number of those that it skipped because they do not fit.
 fn next_batch(letters: impl Iterator<Item = EncodedRecord>, free_bytes: u64) -> (Vec<Arc<EncodedRecord>>, u64) {
-    let (mut batch, mut bytes, mut skipped) = (Vec::new(), 0_u64, 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0_u64;
+    let mut skipped = 0;
     for letter in letters {
         if bytes + letter.spool_bytes() > free_bytes {
             skipped += 1;
@@ -100,7 +103,8 @@ impl Source for RetryQueue {
         let to = letters.iter().fold(start, |position, letter| position.after(letter));
         self.unacknowledged =
             Some(Advance { spool: id, number: spool.number, from: spool.head, to, moved: Vec::new() });
-        let (mut records, ages) = (Vec::new(), Clock::of(&self.leader.node.replication).ages());
+        let mut records = Vec::new();
+        let ages = Clock::of(&self.leader.node.replication).ages();
         for letter in letters {
             let age_ms = ages.source_letter_age_ms(&letter).unwrap_or(0);
             match SourceDeadLetter::retry(letter, age_ms) {

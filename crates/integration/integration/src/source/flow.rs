@@ -91,7 +91,8 @@ impl SourceFlow {
         self.record_active(next, started);
         self.budget.advance(started);
         let first_topics = |count: usize| queued_topics(next.iter().take(count).map(Arc::as_ref));
-        let (mut polled_at, mut congested) = (started, self.congested(first_topics(1)).await);
+        let mut polled_at = started;
+        let mut congested = self.congested(first_topics(1)).await;
         while let Some(subscriber) = self.awaited(&congested).await {
             if started.elapsed() >= WAIT_MAX {
                 self.window.left = self.window.min_share();

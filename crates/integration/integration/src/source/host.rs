@@ -83,8 +83,10 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
             SourceIdentity::new(client_id.clone(), Account::new("", Role::Client), settings.endpoint().into());
         Arc::new(LeaderHost { leader: leader.clone(), id, name: name.clone(), identity })
     };
-    let (own_host, retry_host) = (host(id.clone()), host(SpoolId::SourceDeadLetters(name.clone())));
-    let (context, limits) = (leader.context(&name, 0), leader.node.config.source_limits);
+    let own_host = host(id.clone());
+    let retry_host = host(SpoolId::SourceDeadLetters(name.clone()));
+    let context = leader.context(&name, 0);
+    let limits = leader.node.config.source_limits;
     let connect = || crate::bridge::source(&leader, &settings.target, context.clone());
     let consume =
         super::consume(own_host, connect, Clock::of(&leader.node.replication), name.clone(), settings.clone(), limits);

@@ -127,7 +127,8 @@ impl Consumer {
             let records = received.inspect_err(|_| self.fetch_size.record_failure(started.elapsed()))?;
             self.has_started = true;
             if records.is_empty() {
-                (self.status.publish_problem, self.status.acknowledge_problem) = (None, None);
+                self.status.publish_problem = None;
+                self.status.acknowledge_problem = None;
                 self.status.store_counts().await;
                 self.status.store().await;
                 self.connect_backoff.reset();
@@ -202,7 +203,8 @@ impl Consumer {
             let next = if is_retry { &messages[..1] } else { messages };
             let outcomes = report_if_stalled(&*host, CLUSTER_UNAVAILABLE, self.publish_window(next, records)).await;
             let (settled, failure) = self.settle(records, outcomes);
-            (messages, records) = (&messages[settled..], &records[settled..]);
+            messages = &messages[settled..];
+            records = &records[settled..];
             is_retry = failure.is_some();
             if settled > 0 {
                 self.publish_backoff.reset();
@@ -226,7 +228,8 @@ impl Consumer {
 
     /// Publishes the first messages, and returns their outcomes.
     async fn publish_window(&mut self, messages: &[Arc<Message>], records: &[SourceRecord]) -> Vec<PublishOutcome> {
-        let (started, mut in_flight) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut in_flight = Vec::new();
         for (message, record) in messages.iter().zip(records) {
             let mut dispatched = self.host.publish(message, record.retained_version).await;
             // The retained store may never accept it, but the current subscribers can still get the message.

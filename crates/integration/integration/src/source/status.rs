@@ -62,11 +62,13 @@ impl Status {
 
     pub(super) fn record_drop(&mut self, topic: &str, position: Option<(i32, i64)>, problem: &str) {
         if self.logged_since.elapsed() >= REPORT_INTERVAL {
-            (self.logged_drops, self.logged_since) = (0, Instant::now());
+            self.logged_drops = 0;
+            self.logged_since = Instant::now();
         }
         if self.logged_drops < LOGGED_DROPS_MAX {
             self.logged_drops += 1;
-            let (source, (partition, offset)) = (&*self.name, position.unzip());
+            let source = &*self.name;
+            let (partition, offset) = position.unzip();
             tracing::warn!(source, topic, partition, offset, problem, "dropped a record that cannot be published");
         }
         self.dropped += 1;
@@ -102,7 +104,8 @@ impl Status {
         if count > 0 {
             tracing::warn!(source = &*self.name, count, "published further dead letters without retaining them");
         }
-        let (published, dropped) = (std::mem::take(&mut self.published), std::mem::take(&mut self.dropped));
+        let published = std::mem::take(&mut self.published);
+        let dropped = std::mem::take(&mut self.dropped);
         if published + dropped > 0 {
             self.stored_at = Instant::now();
             self.host.add_counts(published, dropped).await;

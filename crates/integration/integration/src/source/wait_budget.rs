@@ -69,7 +69,8 @@ impl WaitBudget {
 
     /// Accounts for one wait, given the messages that each congested subscriber has consumed during it.
     pub(super) fn record_wait(&mut self, waited: Duration, consumed: &[(&ClientId, u64)], delays_others: bool) {
-        let (waited, mut new_debts) = (waited.as_secs_f64(), BTreeMap::new());
+        let waited = waited.as_secs_f64();
+        let mut new_debts = BTreeMap::new();
         for &(subscriber, messages) in consumed {
             let before = self.balances.get(subscriber).copied().unwrap_or_default();
             let gain = match messages as f64 / BREAK_EVEN_RATE - waited {
@@ -107,7 +108,8 @@ mod tests {
 
     /// Waits for a subscriber while the budget covers it, for up to a minute. Returns the milliseconds.
     fn wait(budget: &mut WaitBudget, subscriber: usize, per_poll: u64) -> u64 {
-        let (id, mut waited_ms) = (ClientId::new(&subscriber.to_string()).unwrap(), 0);
+        let id = ClientId::new(&subscriber.to_string()).unwrap();
+        let mut waited_ms = 0;
         while budget.covers(&id) && waited_ms < MINUTE_MS {
             budget.advance(budget.refilled_at + POLL);
             budget.record_wait(POLL, &[(&id, per_poll)], true);

@@ -27,7 +27,8 @@ impl Waits {
         let is_reported = self.cause.is_some() && !before.is_zero();
         self.excess = (before + started.elapsed()).min(EXCESS_MAX);
         self.cause = (is_reported || self.excess == EXCESS_MAX).then_some(cause);
-        (self.last_ended, self.windows_since) = (Instant::now(), 0);
+        self.last_ended = Instant::now();
+        self.windows_since = 0;
     }
 
     pub(super) fn record_full_window(&mut self) {

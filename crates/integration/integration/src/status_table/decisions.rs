@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn only_a_difference_that_nothing_explains_is_wrong() {
-        let (equal, different) = (RowState::Equal { key: "a".into() }, RowState::Different { key: "a".into() });
+        let equal = RowState::Equal { key: "a".into() };
+        let different = RowState::Different { key: "a".into() };
         let cases = [(true, &equal), (true, &different), (false, &different), (true, &RowState::Missing)];
         let wrong = |given: Circumstances| cases.map(|(is_online, row)| given.is_wrong(&last(1, is_online), row));
         let none = Circumstances::default;

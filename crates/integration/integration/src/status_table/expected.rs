@@ -26,7 +26,8 @@ impl Comparison<'_> {
     }
 
     pub(super) fn page_of(&self, partition: PartitionId, found: &LastTransitions) -> Page {
-        let (mut page, mut sampled) = (Page::default(), BTreeSet::new());
+        let mut page = Page::default();
+        let mut sampled = BTreeSet::new();
         // A rule for other topics may have written newer values to the other columns.
         let has_one_source =
             self.leader.node.rules.load().iter().all(|one| !self.is_own(one) || selects_only_status(one));
@@ -53,7 +54,8 @@ impl Comparison<'_> {
 
     /// Returns the sink's record for a client that the cluster does not know.
     pub(super) fn row_of_unknown(&self, key: &str) -> Option<Record> {
-        let (node, client_id) = (&self.leader.node, ClientId::new(key).ok()?);
+        let node = &self.leader.node;
+        let client_id = ClientId::new(key).ok()?;
         let event =
             feed_records::of_status(node, node.replication.groups().partition_of(&client_id), &client_id, None)?;
         self.output_of(&event, &self.node_name())
@@ -66,7 +68,8 @@ impl Comparison<'_> {
 
     /// Of several outputs, the last one is written last.
     fn output_of(&self, event: &Record, node: &str) -> Option<Record> {
-        let (rules, fields) = (self.leader.node.rules.load(), RecordFields::new(event).on_node(node));
+        let rules = self.leader.node.rules.load();
+        let fields = RecordFields::new(event).on_node(node);
         let own = rules.iter().filter(|rule| self.is_own(rule) && rule.statement.matches_topic(&event.message.topic));
         let output = own.rev().find_map(|rule| match rule.statement.evaluate(&fields).ok()? {
             RuleOutput::Unchanged => Some(event.clone()),

@@ -71,7 +71,8 @@ impl Comparison<'_> {
     }
 
     async fn watch_writers(&self) {
-        let (mut table, mut before) = (self.table(), None::<String>);
+        let mut table = self.table();
+        let mut before = None::<String>;
         loop {
             if self.has_rule()
                 && let Ok(now) = table.other_writer(true).await
@@ -89,7 +90,9 @@ impl Comparison<'_> {
         let mut own = self.partitions();
         own.retain(|partition| InboxGroup::for_partition(*partition) == self.leader.group);
         let row_delay = ROW_DELAY * self.leader.node.replication.groups().inbox_groups().count() as u32;
-        let (mut table, mut errors, mut failure) = (self.table(), 0, None::<String>);
+        let mut table = self.table();
+        let mut errors = 0;
+        let mut failure = None::<String>;
         loop {
             sleep(if failure.is_some() { PASS_DELAY + REJECTION_DELAY } else { PASS_DELAY }).await;
             // It stays reported throughout a long pass.
@@ -134,7 +137,8 @@ impl Comparison<'_> {
             None => return Ok(Repairs::default()),
         }
         given.has_second_writer = table.other_writer(false).await?.is_some();
-        let (mut suspects, mut invalid) = (Vec::new(), None);
+        let mut suspects = Vec::new();
+        let mut invalid = None;
         for index in wrong(&given) {
             match &states[index] {
                 RowState::Invalid(reason) => invalid = Some(reason.clone()),
@@ -176,7 +180,8 @@ impl Comparison<'_> {
 
     /// Reads the last events of the clients that have a record. Returns `None` if a partition is unavailable.
     async fn records_of(&self, client_ids: Vec<ClientId>) -> Option<BTreeMap<String, Arc<FeedEntry>>> {
-        let (replication, mut records) = (&self.leader.node.replication, BTreeMap::new());
+        let replication = &self.leader.node.replication;
+        let mut records = BTreeMap::new();
         let mut by_partition: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for client_id in client_ids {
             by_partition.entry(replication.groups().partition_of(&client_id)).or_default().push(client_id);

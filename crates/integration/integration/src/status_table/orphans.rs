@@ -22,7 +22,9 @@ type Candidates = BTreeMap<String, OnlineRow>;
 
 impl Comparison<'_> {
     pub(super) async fn sweep_orphans(&self) {
-        let (mut table, mut errors, mut after) = (self.table(), 0, None);
+        let mut table = self.table();
+        let mut errors = 0;
+        let mut after = None;
         loop {
             sleep(PASS_DELAY).await;
             if self.has_rule() {
@@ -38,7 +40,8 @@ impl Comparison<'_> {
         table: &mut StatusTable<'_>,
         mut after: Option<String>,
     ) -> Result<Option<String>, ConnectorError> {
-        let (rules, mut candidates) = (self.leader.node.rules.load_full(), Candidates::new());
+        let rules = self.leader.node.rules.load_full();
+        let mut candidates = Candidates::new();
         loop {
             let page = table.online_rows(after.as_deref()).await?;
             for index in self.without_client(&page.rows).await {

@@ -79,7 +79,8 @@ impl SinkRecord {
     /// Estimates the number of bytes that sending the record takes.
     #[must_use]
     pub fn size(&self) -> usize {
-        let (message, properties) = (&self.record.message, &self.record.message.properties);
+        let message = &self.record.message;
+        let properties = &self.record.message.properties;
         let user = properties.user.iter().flat_map(|(name, value)| [name, value]);
         let optional = properties.content_type.iter().chain(&properties.response_topic);
         let texts = [&self.topic, &self.key, &message.topic].into_iter().chain(user).chain(optional);

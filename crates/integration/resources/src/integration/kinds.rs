@@ -118,7 +118,8 @@ impl ResourceKind for SinkKind {
     }
 
     fn warnings(name: &str, sink: &SinkSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
-        let (sinks, sources) = (stored.compiled::<SinkKind>(), stored.compiled::<SourceKind>());
+        let sinks = stored.compiled::<SinkKind>();
+        let sources = stored.compiled::<SourceKind>();
         warnings::of_sink(name, sink, &stored.compiled::<RuleKind>(), &sinks, &sources)
     }
 

@@ -124,7 +124,8 @@ impl RequestTemplate {
 
     /// Fails with the reason if the record would select another path than the template describes.
     pub(super) fn render(&self, fields: &RecordFields<'_>) -> Result<RequestParts, String> {
-        let (mut url, mut remaining) = (self.origin.clone(), SUBSTITUTED_BYTES_MAX);
+        let mut url = self.origin.clone();
+        let mut remaining = SUBSTITUTED_BYTES_MAX;
         for template in &self.segments {
             if let Some(name) = template.variables().find_map(|variable| variable.render(fields).1) {
                 return Err(format!("${{{name}}} in the path of the sink's url has no value"));

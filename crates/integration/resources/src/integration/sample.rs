@@ -30,7 +30,8 @@ pub fn test_statement(
     mut record: Record,
     has_client_id: bool,
 ) -> Result<SampleResult, RuleError> {
-    let (parsed, given) = (&statement.parsed, record.message.clone());
+    let parsed = &statement.parsed;
+    let given = record.message.clone();
     // A payload on one of AWS's topics already has AWS's fields.
     let needs_aws_event = parsed.dialect() == Dialect::Aws && given.payload.is_empty();
     let mut client_id = parsed.selected_client().filter(|_| !has_client_id);
@@ -48,7 +49,8 @@ pub fn test_statement(
         Arc::make_mut(&mut record.message).payload = event.clone().into_bytes();
     }
     let mut input = Input::new(&record);
-    (input.node, input.is_sample) = (SAMPLE_NODE, true);
+    input.node = SAMPLE_NODE;
+    input.is_sample = true;
     let mut warnings: Vec<_> = statement.warnings().into_iter().chain(statement.dialect_warning()).collect();
     let (rejected_by, records) = match parsed.evaluate(&input)? {
         Outcome::Rejected(clause) => (Some(clause.name()), Vec::new()),
@@ -135,10 +137,12 @@ mod tests {
 
     fn record_for(filter: &str) -> Record {
         let statement = RuleStatement::parse(&format!("SELECT * FROM \"{filter}\"")).unwrap();
-        let (topic, properties) = (sample_topic(&statement), MessageProperties::default());
+        let topic = sample_topic(&statement);
+        let properties = MessageProperties::default();
         assert!(statement.matches_topic(&topic), "{topic}");
         let message = Message { topic, payload: Vec::new(), qos: QoS::AtLeastOnce, retain: false, properties }.into();
-        let (id, client_id) = (MessageId::new(1, 1, 1), ClientId::new("c").unwrap());
+        let id = MessageId::new(1, 1, 1);
+        let client_id = ClientId::new("c").unwrap();
         Record { id, client_id, username: "u".into(), address: "127.0.0.1".into(), message }
     }
 

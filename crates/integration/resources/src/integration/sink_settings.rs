@@ -340,7 +340,8 @@ impl CompiledSink {
             return Ok((topic, key, record));
         };
         let mut message = Message { payload, ..Message::clone(&record.message) };
-        (message.properties.utf8_payload, message.properties.content_type) = (false, None);
+        message.properties.utf8_payload = false;
+        message.properties.content_type = None;
         Ok((topic, key, Record { message: Arc::new(message), ..record.clone() }))
     }
 }

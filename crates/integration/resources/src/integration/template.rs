@@ -27,7 +27,8 @@ impl RecordTemplate {
 
     /// Substitutes the variables. One without a value is empty, and the name of the first such variable is returned too.
     pub(super) fn render(&self, fields: &RecordFields<'_>) -> (Vec<u8>, Option<&str>) {
-        let (mut bytes, mut missing) = (Vec::new(), None);
+        let mut bytes = Vec::new();
+        let mut missing = None;
         for part in self.0.parts() {
             match part {
                 TemplatePart::Text(text) => bytes.extend_from_slice(text.as_bytes()),
@@ -58,7 +59,9 @@ impl RecordTemplate {
 
     /// `value` gets a variable's path, and whether the variable is within a string.
     pub(super) fn render_json(&self, value: impl Fn(&[Segment], bool) -> Json) -> Vec<u8> {
-        let (mut json, mut is_in_string, mut is_escaped) = (String::new(), false, false);
+        let mut json = String::new();
+        let mut is_in_string = false;
+        let mut is_escaped = false;
         for part in self.0.parts() {
             match part {
                 TemplatePart::Text(text) => {

@@ -73,7 +73,8 @@ impl DynResourceKind {
 
     /// Fills in the secrets that `body` omits from the stored version.
     pub fn keep_omitted_secrets(&self, body: &mut Map<String, Value>, stored: Option<&ResourceBody>) -> KeptSecrets {
-        let (mut stored, mut kept) = (stored.map(parse).unwrap_or_default(), KeptSecrets::default());
+        let mut stored = stored.map(parse).unwrap_or_default();
+        let mut kept = KeptSecrets::default();
         for field in self.redacted_fields {
             kept.depends_on_stored |= field.restore(body, &mut stored);
         }

@@ -180,7 +180,10 @@ fn a_provenance_keeps_its_bytes_and_leaves_the_record_readable() {
 
 fn source_letter(payload: Vec<u8>) -> SourceDeadLetter {
     let properties = MessageProperties { expiry_s: Some(60), ..Default::default() };
-    let (topic, key, qos, offset) = ("t".into(), "#".into(), Some(QoS::AtLeastOnce), Some((2, 300)));
+    let topic = "t".into();
+    let key = "#".into();
+    let qos = Some(QoS::AtLeastOnce);
+    let offset = Some((2, 300));
     let record = SourceRecord { topic, key, payload, qos, retain: true, properties, offset, retained_version: None };
     SourceDeadLetter { failed_at_ms: 1_000, reason: "wildcard".into(), record, is_truncated: false }
 }

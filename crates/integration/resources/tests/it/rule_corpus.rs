@@ -77,7 +77,8 @@ fn agrees(expected: &Value, found: &Value) -> bool {
 
 #[test]
 fn at_least_32_of_40_public_statements_give_their_documented_result_and_none_silently_another() {
-    let (threads, mut right) = (cases("threads"), 0);
+    let threads = cases("threads");
+    let mut right = 0;
     for case in &threads {
         match (run(case, Some(case.dialect)), &case.notice) {
             (Ok(()), None) => right += 1,

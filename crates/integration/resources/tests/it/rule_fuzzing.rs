@@ -29,7 +29,9 @@ const CONDITIONS: [&str; 5] = [
 fn fuzzed_statements_are_rejected_with_a_position_or_give_the_same_result_twice() {
     let examples = STATEMENTS.map(|text| text.as_bytes().to_vec());
     run(Target { name: "fuzzed_statements", examples: &examples, bytes_max: 200, cases: 3_000 }, |input| {
-        let (sql, message, mut results) = (String::from_utf8_lossy(input), record("t", PAYLOAD), Vec::new());
+        let sql = String::from_utf8_lossy(input);
+        let message = record("t", PAYLOAD);
+        let mut results = Vec::new();
         let shared = RecordFields::new(&message);
         for dialect in [None, Some(RuleDialect::Emqx), Some(RuleDialect::Aws)] {
             match RuleStatement::compile(&sql, dialect, "r") {
@@ -52,7 +54,8 @@ fn fuzzed_statements_are_rejected_with_a_position_or_give_the_same_result_twice(
 fn fuzzed_conditions_mean_the_same_in_a_rule_as_in_a_subscription() {
     let examples = CONDITIONS.map(|text| text.as_bytes().to_vec());
     run(Target { name: "fuzzed_conditions", examples: &examples, bytes_max: 200, cases: 20_000 }, |input| {
-        let (text, message) = (String::from_utf8_lossy(input), record("t", PAYLOAD));
+        let text = String::from_utf8_lossy(input);
+        let message = record("t", PAYLOAD);
         let Ok(condition) = Condition::parse(&text) else { return Ok(0) };
         let rule =
             RuleStatement::parse(&format!("SELECT * FROM 't' WHERE {text}")).map_err(|error| error.to_string())?;

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 /// Returns a valid body for one type of sink or source, with an item in each array.
 fn body_of_type(path: &str, name: &str) -> Value {
-    let (servers, prefixes) = (json!(["127.0.0.1:1"]), json!([{"filter": "a"}]));
+    let servers = json!(["127.0.0.1:1"]);
+    let prefixes = json!([{"filter": "a"}]);
     let mut body = match (path, name) {
         ("sinks", "http") => json!({"url": "http://127.0.0.1"}),
         ("sinks", "kafka") => json!({"bootstrap_servers": servers, "topic": "a"}),

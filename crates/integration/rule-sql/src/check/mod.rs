@@ -67,7 +67,8 @@ fn regex_difference(node: &Node) -> Option<Warning> {
 fn hyphenated_name(tree: &Tree, node: &Node) -> Option<Warning> {
     let Kind::Arithmetic(operators) = &node.kind else { return None };
     operators.iter().zip(node.children.windows(2)).find_map(|(operator, pair)| {
-        let (left, right) = (pair[0].as_path()?, first_key(pair[1].as_path()?));
+        let left = pair[0].as_path()?;
+        let right = first_key(pair[1].as_path()?);
         let length: usize = left.chunks(1).map(|key| first_key(key).len() + 1).sum();
         let is_operand = right == first_key(left) || right == "payload" || is_defined(tree, right, pair[1].at);
         (*operator == Operator::Subtract && pair[0].at + length == pair[1].at && !is_operand).then(|| {

@@ -102,7 +102,8 @@ pub(crate) fn evaluate(
     if let Some(each) = &tree.for_each {
         return main.for_each(each, &filter, variables, iteration);
     }
-    let (scope, mut outputs) = (Scope::of(&variables), Object::new());
+    let scope = Scope::of(&variables);
+    let mut outputs = Object::new();
     let (before, after) = tree.select.split_at(tree.names.outputs_before_where);
     main.extend(before, scope, &mut outputs)?;
     if !filter.passes(tree.condition.as_ref(), Scope { outputs: &outputs, ..scope })? {
@@ -119,7 +120,8 @@ pub(crate) fn evaluate(
 
 impl Evaluator<'_> {
     fn keeps_payload(&self) -> Evaluated<bool> {
-        let (tree, input) = (self.tree, self.context.input);
+        let tree = self.tree;
+        let input = self.context.input;
         if tree.dialect != Dialect::Aws {
             return Ok(tree.passes_payload());
         }
@@ -152,8 +154,10 @@ impl Evaluator<'_> {
             Value::Array(items) if !items.is_empty() => items,
             _ => return Ok(Outcome::Rejected(Clause::ForEach)),
         };
-        let (mut records, envelope_bytes) = (Vec::new(), self.context.input.envelope_bytes());
-        let (mut rejected_by, mut failure) = (Clause::InCase, None);
+        let mut records = Vec::new();
+        let envelope_bytes = self.context.input.envelope_bytes();
+        let mut rejected_by = Clause::InCase;
+        let mut failure = None;
         iteration.length = items.len();
         for (index, item) in items.iter().enumerate() {
             if iteration.only.is_some_and(|only| only.binary_search(&index).is_err()) {

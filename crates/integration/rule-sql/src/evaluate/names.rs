@@ -15,7 +15,9 @@ impl Evaluator<'_> {
             let value = self.basic_name(path, scope);
             return self.context.work.read(&value).map(|()| value);
         }
-        let (name, rest, context) = (first_key(path), &path[1..], &self.context);
+        let name = first_key(path);
+        let rest = &path[1..];
+        let context = &self.context;
         let cost = |segment: &Segment| if let Segment::Key(key) = segment { key.len() + 1 } else { STEP_COST };
         context.work.spend(path.iter().map(cost).sum())?;
         let output = scope.outputs.get(name).filter(|_| self.tree.names.aliases.contains_key(name));

@@ -125,7 +125,8 @@ fn transcode(call: &Call<'_>, reader: impl Read) -> Evaluated<Value> {
 
 /// Stops at the work limit, because a small input can expand a thousandfold.
 fn read_all(call: &Call<'_>, reader: impl Read) -> Evaluated<Vec<u8>> {
-    let (work, mut bytes) = (&call.context.work, Vec::new());
+    let work = &call.context.work;
+    let mut bytes = Vec::new();
     let result = reader.take(work.remaining() as u64 + 1).read_to_end(&mut bytes);
     work.spend(bytes.len())?;
     result.map(|_| bytes).map_err(|_| call.wrong(0, "compressed data"))

@@ -99,8 +99,8 @@ impl<'a> Context<'a> {
             }
             // In EMQX, index 0 prepends, and any index starts a new array.
             (Segment::Index(_), container) => {
-                let (mut item, others) =
-                    (Value::Undefined, if let Value::Array(items) = container { items } else { Arc::default() });
+                let mut item = Value::Undefined;
+                let others = if let Value::Array(items) = container { items } else { Arc::default() };
                 self.replace(&mut item, rest, value)?;
                 Value::array([item].into_iter().chain(others.iter().cloned()))
             }

@@ -173,11 +173,15 @@ mod tests {
     /// The limit bounds memory only if no function makes much more than it pays for.
     #[test]
     fn no_function_makes_a_result_far_larger_than_its_work() {
-        let (topic, payload, properties) = ("t".into(), Vec::new(), Default::default());
+        let topic = "t".into();
+        let payload = Vec::new();
+        let properties = Default::default();
         let message = Message { topic, payload, qos: QoS::AtMostOnce, retain: false, properties }.into();
-        let (id, client_id) = (MessageId::new(1, 1, 1), ClientId::new("c").unwrap());
+        let id = MessageId::new(1, 1, 1);
+        let client_id = ClientId::new("c").unwrap();
         let record = Record { id, client_id, username: "".into(), address: "".into(), message };
-        let (input, floats) = (Input::new(&record), Value::array(vec![Value::Float(1e308); 50]));
+        let input = Input::new(&record);
+        let floats = Value::array(vec![Value::Float(1e308); 50]);
         let values = ["a".into(), "a,".repeat(100).into(), Value::Integer(50_000), floats];
         let used = |work: &Work| Work::new().remaining() - work.remaining();
         for function in TABLES.into_iter().flatten() {
@@ -185,7 +189,8 @@ mod tests {
                 for combination in 0..values.len().pow(count) {
                     let pick = |index| values[combination / values.len().pow(index) % values.len()].clone();
                     let arguments: Vec<_> = (0..count).map(pick).collect();
-                    let (context, size) = (Context::new(&input, "", Dialect::Emqx, 0), Work::new());
+                    let context = Context::new(&input, "", Dialect::Emqx, 0);
+                    let size = Work::new();
                     let result = function.call(&context, &Prepared::Nothing, &arguments).unwrap_or_default();
                     // An argument that is returned is shared, not made.
                     size.copy(if arguments.contains(&result) { &Value::Null } else { &result }).unwrap();

@@ -70,7 +70,8 @@ pub(super) fn whole(number: Number, round: fn(f64) -> f64) -> Value {
 fn shorten(call: &Call<'_>, rounds: bool) -> Evaluated<Value> {
     // AWS documents that a negative count is 0. In other SQL, it rounds to tens or hundreds.
     let min = if call.dialect() == Dialect::Aws { 0 } else { -DECIMALS_MAX };
-    let (number, decimals) = (call.number(0)?, call.integer(1)?.clamp(min, DECIMALS_MAX) as i32);
+    let number = call.number(0)?;
+    let decimals = call.integer(1)?.clamp(min, DECIMALS_MAX) as i32;
     let Some((digits, exponent)) = decimal(number).filter(|(_, exponent)| -exponent > decimals) else {
         return Ok(number.into());
     };

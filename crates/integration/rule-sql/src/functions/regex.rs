@@ -37,7 +37,8 @@ pub(crate) struct Pattern {
 
 impl Pattern {
     pub(super) fn compile(text: &str) -> Result<Self, String> {
-        let (text, mut problem) = (unescape_angle_brackets(text), String::new());
+        let text = unescape_angle_brackets(text);
+        let mut problem = String::new();
         for limit in SIZE_LIMITS {
             match RegexBuilder::new(&text).size_limit(limit).build() {
                 Ok(regex) if regex.captures_len() > GROUPS_MAX => problem = "it has too many groups".to_owned(),
@@ -53,7 +54,9 @@ impl Pattern {
 
     /// Names a construct that the library accepts, but with another meaning than in PCRE and Java.
     pub(crate) fn dialect_difference(&self) -> Option<&'static str> {
-        let (mut rest, mut in_class, mut is_extended) = (self.regex.as_str().chars(), false, false);
+        let mut rest = self.regex.as_str().chars();
+        let mut in_class = false;
+        let mut is_extended = false;
         while let Some(next) = rest.next() {
             match next {
                 '\\' => match rest.next() {
@@ -64,7 +67,8 @@ impl Pattern {
                 '[' if in_class && rest.as_str().starts_with(':') => _ = rest.find(|next| *next == ']'),
                 '[' if !in_class => {
                     let class = rest.as_str().strip_prefix('^').unwrap_or(rest.as_str());
-                    (rest, in_class) = (class.strip_prefix(']').unwrap_or(class).chars(), true);
+                    rest = class.strip_prefix(']').unwrap_or(class).chars();
+                    in_class = true;
                 }
                 ']' => in_class = false,
                 '(' if !in_class => {
@@ -116,7 +120,8 @@ fn unescape_angle_brackets(pattern: &str) -> String {
 }
 
 fn search(call: &Call<'_>, result: fn(Option<Captures<'_>>) -> Value) -> Evaluated<Value> {
-    let (text, pattern) = (call.text(0)?, Pattern::of(call)?);
+    let text = call.text(0)?;
+    let pattern = Pattern::of(call)?;
     Ok(result(pattern.regex.captures(pattern.subject(call, &text)?)))
 }
 
@@ -124,8 +129,11 @@ fn search(call: &Call<'_>, result: fn(Option<Captures<'_>>) -> Value) -> Evaluat
 type Reference = fn(&str) -> Option<(usize, &str)>;
 
 fn replace(call: &Call<'_>, reference: Reference) -> Evaluated<Value> {
-    let (text, pattern, replacement) = (call.text(0)?, Pattern::of(call)?, call.text(2)?);
-    let (mut result, mut end) = (String::new(), 0);
+    let text = call.text(0)?;
+    let pattern = Pattern::of(call)?;
+    let replacement = call.text(2)?;
+    let mut result = String::new();
+    let mut end = 0;
     for groups in pattern.regex.captures_iter(pattern.subject(call, &text)?) {
         let Some(whole) = groups.get(0) else { continue };
         result += &text[end..whole.start()];

@@ -16,7 +16,9 @@ struct Control {
 }
 
 pub(super) fn sprintf(call: &Call<'_>, values: &[Value]) -> Evaluated<Value> {
-    let (format, mut values, mut text) = (call.text(0)?, values.iter(), String::new());
+    let format = call.text(0)?;
+    let mut values = values.iter();
+    let mut text = String::new();
     let mismatch = || invalid("the number of arguments does not match the format");
     let mut rest = &*format;
     while let Some((before, after)) = rest.split_once('~') {
@@ -61,7 +63,8 @@ fn parse_control(rest: &mut &str) -> Option<Control> {
         if digits.is_empty() { Some(None) } else { digits.parse().ok().map(Some) }
     }
     let skip = |rest: &mut &str, symbol: char| accept(rest, |next| *next == symbol).is_some();
-    let (is_left_aligned, width) = (skip(rest, '-'), number(rest)?);
+    let is_left_aligned = skip(rest, '-');
+    let width = number(rest)?;
     let precision = if skip(rest, '.') { number(rest)? } else { None };
     let filler = if skip(rest, '.') { accept(rest, |_| true)? } else { ' ' };
     skip(rest, 't');
@@ -82,7 +85,8 @@ fn render(control: &Control, value: &Value) -> Evaluated<String> {
         ('f', Value::Float(float)) => fixed_decimals(*float, control.precision.unwrap_or(FLOAT_DECIMALS).into()),
         ('c', Value::Integer(code @ 0..128)) => char::from(*code as u8).into(),
         ('b' | 'B', Value::Integer(integer)) => {
-            let (sign, digits) = (if *integer < 0 { "-" } else { "" }, integer.unsigned_abs());
+            let sign = if *integer < 0 { "-" } else { "" };
+            let digits = integer.unsigned_abs();
             match (control.precision, control.letter) {
                 (None | Some(10), _) => integer.to_string(),
                 (Some(2), _) => format!("{sign}{digits:b}"),

@@ -36,7 +36,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(text.find(&*call.text(1)?).map_or(Value::Integer(-1), |at| text[..at].chars().count().into()))
     }),
     define("find", 2..=3, |call| {
-        let (text, part) = (call.text(0)?, call.text(1)?);
+        let text = call.text(0)?;
+        let part = call.text(1)?;
         let is_leading = call.option(2)? == "leading";
         Ok(if is_leading { text.find(&*part) } else { text.rfind(&*part) }.map_or("", |at| &text[at..]).into())
     }),
@@ -56,11 +57,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     define("split", 2..=3, |call| {
         let option = call.option(2)?;
-        let (text, separator) = (call.text(0)?, call.text(1)?);
+        let text = call.text(0)?;
+        let separator = call.text(1)?;
         call.collect(split(&text, &separator, option).filter(|part| !part.is_empty() || option.ends_with("notrim")))
     }),
     define("replace", 3..=4, |call| {
-        let (text, part, option) = (call.text(0)?, call.text(1)?, call.option(3)?);
+        let text = call.text(0)?;
+        let part = call.text(1)?;
+        let option = call.option(3)?;
         join(call, split(&text, &part, option).map(Ok), &call.text(2)?)
     }),
     define("join_to_string", 1..=2, |call| {

@@ -81,7 +81,9 @@ impl Format {
     }
 
     fn of_letters(text: &str, is_supported: fn(char, usize) -> bool) -> Evaluated<Self> {
-        let (mut parts, mut characters, mut is_quoted) = (Vec::new(), text.chars().peekable(), false);
+        let mut parts = Vec::new();
+        let mut characters = text.chars().peekable();
+        let mut is_quoted = false;
         while let Some(next) = characters.next() {
             if next == '\'' && characters.next_if_eq(&next).is_none() {
                 is_quoted = !is_quoted;
@@ -98,9 +100,11 @@ impl Format {
     }
 
     pub(super) fn print(&self, time: Timestamp, zone: &TimeZone) -> String {
-        let (local, info) = (zone.to_datetime(time), zone.to_offset_info(time));
+        let local = zone.to_datetime(time);
+        let info = zone.to_offset_info(time);
         let offset = |separator: &str, fields: usize| {
-            let (sign, seconds) = (if info.offset().is_negative() { '-' } else { '+' }, info.offset().seconds().abs());
+            let sign = if info.offset().is_negative() { '-' } else { '+' };
+            let seconds = info.offset().seconds().abs();
             let all = [seconds / 3_600, seconds / 60 % 60, seconds % 60].map(|field| format!("{field:02}"));
             format!("{sign}{}", all[..fields].join(separator))
         };
@@ -139,7 +143,8 @@ fn unsupported(field: &str) -> RuleError {
 fn print_field(local: DateTime, letter: char, count: usize) -> String {
     let name = |name: &str| name[..if count < 4 { 3 } else { name.len() }].to_owned();
     let year = |year: i16| if count == 2 { year.rem_euclid(100) } else { year };
-    let (hour, weekday) = (i16::from(local.hour()), local.weekday().to_monday_one_offset());
+    let hour = i16::from(local.hour());
+    let weekday = local.weekday().to_monday_one_offset();
     let number = match letter {
         'G' => return if local.year() > 0 { "AD" } else { "BC" }.to_owned(),
         'a' => return if hour < 12 { "AM" } else { "PM" }.to_owned(),
@@ -231,7 +236,8 @@ pub(super) fn parse_zone(text: &str) -> Option<TimeZone> {
     let Some(digits) = offset.strip_prefix(['+', '-']) else {
         return TimeZone::get(text).ok().filter(|zone| !zone.is_unknown());
     };
-    let (mut seconds, mut units) = (None, [3_600, 60, 1].into_iter());
+    let mut seconds = None;
+    let mut units = [3_600, 60, 1].into_iter();
     for field in digits.split(':').flat_map(|group| group.as_bytes().rchunks(2).rev()) {
         let field: u8 = str::from_utf8(field).ok()?.parse().ok().filter(|field| *field < 60)?;
         *seconds.get_or_insert(0) += i32::from(field) * units.next()?;

@@ -70,7 +70,8 @@ impl<'a> Cursor<'a> {
                 .map(|text| text.split_once('\n').unwrap_or_default().1);
             let block = || Some(rest.strip_prefix("/*")?.split_once("*/")?.1);
             let Some(after) = line.or_else(block).or_else(|| rest.strip_prefix('\u{FEFF}')) else { break };
-            (rest, self.is_extended) = (after, true);
+            rest = after;
+            self.is_extended = true;
         }
         self.at = self.text.len() - rest.len();
         token
@@ -158,7 +159,8 @@ impl<'a> Cursor<'a> {
     /// Reads quoted text, in which a doubled quote stands for one. Only AWS has backslash escapes.
     pub(super) fn quoted(&mut self) -> Parsed<String> {
         let mut characters = self.rest().char_indices().peekable();
-        let (quote, mut content) = (characters.next().map(|(_, quote)| quote), String::new());
+        let quote = characters.next().map(|(_, quote)| quote);
+        let mut content = String::new();
         while let Some((offset, next)) = characters.next() {
             if Some(next) == quote && characters.next_if(|(_, after)| *after == next).is_none() {
                 self.take(offset + 1);
@@ -190,7 +192,8 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn number(&mut self) -> Parsed<Number> {
-        let (start, mut previous) = (self.at, ' ');
+        let start = self.at;
+        let mut previous = ' ';
         // Letters are taken too, so that `10s` is an error and not two tokens.
         let length = self.rest().find(|next: char| {
             let after_exponent = matches!(std::mem::replace(&mut previous, next), 'e' | 'E');

@@ -22,7 +22,8 @@ impl Cursor<'_> {
     }
 
     fn chain(&mut self, word: &str, kind: Kind, term: fn(&mut Self) -> Parsed<Node>) -> Parsed<Node> {
-        let (at, mut terms) = (self.at, vec![term(self)?]);
+        let at = self.at;
+        let mut terms = vec![term(self)?];
         while self.word(word) {
             terms.push(term(self)?);
         }
@@ -48,7 +49,8 @@ impl Cursor<'_> {
     }
 
     fn predicate(&mut self, value: Node) -> Parsed<Node> {
-        let (at, mut children) = (value.at, vec![value]);
+        let at = value.at;
+        let mut children = vec![value];
         if self.symbol("=~") {
             children.push(self.sum()?);
             return self.call_of(at, "topic_matches", children);
@@ -57,7 +59,8 @@ impl Cursor<'_> {
             children.push(self.sum()?);
             return Ok(Node::new(at, Kind::Compare(comparison), children));
         }
-        let (is_null_test, is_negated) = (self.word("IS"), self.word("NOT"));
+        let is_null_test = self.word("IS");
+        let is_negated = self.word("NOT");
         let kind = if is_null_test {
             self.expect("NULL")?;
             Kind::IsNull
@@ -106,7 +109,9 @@ impl Cursor<'_> {
     }
 
     fn arithmetic(&mut self, allowed: &[Operator], term: fn(&mut Self) -> Parsed<Node>) -> Parsed<Node> {
-        let (at, mut operators, mut terms) = (self.at, Vec::new(), vec![term(self)?]);
+        let at = self.at;
+        let mut operators = Vec::new();
+        let mut terms = vec![term(self)?];
         while let Some(operator) = allowed.iter().find(|operator| match operator {
             Operator::IntegerDivide => self.word("div"),
             Operator::Remainder => self.symbol("%") || self.word("mod"),
@@ -120,7 +125,8 @@ impl Cursor<'_> {
     }
 
     fn signed(&mut self) -> Parsed<Node> {
-        let (at, is_negative) = (self.at, self.symbol("-"));
+        let at = self.at;
+        let is_negative = self.symbol("-");
         if !is_negative && !self.symbol("+") {
             let operand = self.operand()?;
             return self.accesses(operand);

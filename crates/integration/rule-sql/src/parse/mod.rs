@@ -38,7 +38,8 @@ pub(crate) fn parse(text: &str, named: Option<Dialect>) -> Result<Tree, SyntaxEr
         return Err(cursor.expected(&format!("{wanted} or the end of the statement")));
     }
     let is_basic = named.is_none() && !cursor.is_extended && text.len() <= TEXT_BYTES_MAX;
-    let (dialect, names) = (cursor.dialect, ResolvedNames::default());
+    let dialect = cursor.dialect;
+    let names = ResolvedNames::default();
     Ok(Tree { dialect, is_basic, bindings, for_each, select, from, condition, names })
 }
 
@@ -110,8 +111,10 @@ impl Cursor<'_> {
         if self.dialect != Dialect::Aws && self.symbol("*") {
             return Ok(Item::Star);
         }
-        let (at, node) = (self.at, self.expression()?);
-        let (source, is_spread) = (&self.text[at..self.end], self.symbol(".*"));
+        let at = self.at;
+        let node = self.expression()?;
+        let source = &self.text[at..self.end];
+        let is_spread = self.symbol(".*");
         self.is_extended |= is_spread;
         let (target, naming) = match (self.alias()?, &node.kind) {
             (Some(alias), _) => (alias, Naming::Alias),
@@ -137,7 +140,8 @@ impl Cursor<'_> {
         if !is_name(self) {
             return Err(self.expected("a name after AS"));
         }
-        let (at, path) = (self.at, self.path()?);
+        let at = self.at;
+        let path = self.path()?;
         self.is_extended |= path.len() > 1;
         if self.dialect != Dialect::Emqx && path.iter().any(|segment| matches!(segment, Segment::Index(_))) {
             return Err(self.error(at, "an alias cannot have an index; use an array literal"));
@@ -154,7 +158,8 @@ impl Cursor<'_> {
             return Err(self.expected("AS, a comma or FROM"));
         }
         while sources.is_empty() || self.symbol(",") {
-            let (at, is_double_quoted) = (self.at, self.rest().starts_with('"'));
+            let at = self.at;
+            let is_double_quoted = self.rest().starts_with('"');
             let is_bare = !self.peek_name().is_empty() || self.rest().starts_with(['#', '+', '/']);
             let filter = if self.rest().starts_with(['"', '\'']) {
                 self.quoted()?
@@ -175,7 +180,8 @@ impl Cursor<'_> {
         if !self.clause(word) {
             return Ok(None);
         }
-        let (at, condition) = (self.at, self.expression()?);
+        let at = self.at;
+        let condition = self.expression()?;
         // Usually a condition that was quoted twice. It would silently match nothing.
         if matches!(condition.as_literal(), Some(Value::Text(_) | Value::Integer(_) | Value::Float(_))) {
             return Err(self.error(at, "expected a condition, not only a string or a number"));
@@ -184,7 +190,8 @@ impl Cursor<'_> {
     }
 
     fn nested_query(&mut self) -> Parsed<Node> {
-        let (at, select) = (self.at, self.select()?);
+        let at = self.at;
+        let select = self.select()?;
         let source = if self.word("FROM") { self.expression()? } else { Node::new(at, Kind::Document, Vec::new()) };
         if source.as_literal().is_some() {
             return Err(self.error(source.at, "a nested query cannot read a topic; name an array of the message"));

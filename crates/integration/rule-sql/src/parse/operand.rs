@@ -18,7 +18,8 @@ const CASTS: [(&str, &str); 4] = [
 
 impl Cursor<'_> {
     pub(super) fn operand(&mut self) -> Parsed<Node> {
-        let (at, is_aws) = (self.at, self.dialect == Dialect::Aws);
+        let at = self.at;
+        let is_aws = self.dialect == Dialect::Aws;
         if let Some(value) = self.literal()? {
             return Ok(Node::literal(at, value));
         }
@@ -78,7 +79,8 @@ impl Cursor<'_> {
             return Ok(Node::new(at, Kind::Array, self.list("]")?));
         }
         self.expect("{")?;
-        let (mut keys, mut values) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut values = Vec::new();
         while !self.symbol("}") {
             keys.push(self.key()?);
             self.expect(":")?;
@@ -123,7 +125,8 @@ impl Cursor<'_> {
     }
 
     pub(super) fn accesses(&mut self, operand: Node) -> Parsed<Node> {
-        let (at, mut steps) = (operand.at, vec![operand]);
+        let at = operand.at;
+        let mut steps = vec![operand];
         loop {
             if self.dot() {
                 steps.push(Node::literal(self.at, self.key()?));
@@ -188,8 +191,10 @@ impl Cursor<'_> {
     }
 
     fn case(&mut self) -> Parsed<Node> {
-        let (at, has_operand) = (self.at, !self.is_word("WHEN"));
-        let (mut children, mut results) = (Vec::new(), Vec::new());
+        let at = self.at;
+        let has_operand = !self.is_word("WHEN");
+        let mut children = Vec::new();
+        let mut results = Vec::new();
         if has_operand {
             children.push(self.expression()?);
         }

@@ -8,7 +8,8 @@ use crate::{compile, result};
 
 fn check(file: &str) {
     let text = std::fs::read_to_string(format!("{}/tests/cases/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let (mut message, mut wrong) = (Vec::new(), Vec::new());
+    let mut message = Vec::new();
+    let mut wrong = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(fields) = line.strip_prefix("@ ") {
             message = fields.splitn(3, ' ').collect();

@@ -12,7 +12,8 @@ fn aliases(count: usize, expression: &str) -> String {
 
 #[test]
 fn every_way_to_multiply_work_reaches_the_limit() {
-    let (select, text) = (|list: &str| format!("SELECT {list} FROM '#'"), "a".repeat(10_000));
+    let select = |list: &str| format!("SELECT {list} FROM '#'");
+    let text = "a".repeat(10_000);
     for (dialect, sql, payload) in [
         ("emqx", select("pad('', 99999999999)"), ""),
         ("emqx", select("pad('', 9999, 'both', payload)"), text.as_str()),
@@ -83,7 +84,8 @@ fn nesting_is_limited_and_chains_are_not() {
 
 #[test]
 fn a_payload_that_is_too_large_for_json_fails_only_new_statements() {
-    let (sql, payload) = ("SELECT payload.a AS a FROM '#'", zeros(600_000));
+    let sql = "SELECT payload.a AS a FROM '#'";
+    let payload = zeros(600_000);
     assert_eq!(result("none", sql, "t", payload.as_bytes()), r#"{"a":null}"#);
     assert!(result("rollcall", sql, "t", payload.as_bytes()).contains("above 1 MiB"));
 }

@@ -17,7 +17,8 @@ fn result(dialect: &str, sql: &str, topic: &str, payload: &[u8]) -> String {
     let properties = MessageProperties { user: vec![("site".into(), "lab".into())], ..Default::default() };
     let message =
         Message { topic: topic.into(), payload: payload.into(), qos: QoS::AtLeastOnce, retain: false, properties };
-    let (id, client_id) = (MessageId::new(1_700_000_000_123, 3, 9), ClientId::new("car").unwrap());
+    let id = MessageId::new(1_700_000_000_123, 3, 9);
+    let client_id = ClientId::new("car").unwrap();
     let record = Record { id, client_id, username: "ann".into(), address: "192.0.2.1".into(), message: message.into() };
     match compile(dialect, sql).map(|rule| (rule.matches_topic(topic), rule.evaluate(&Input::new(&record)))) {
         Err(error) => error,

@@ -54,7 +54,8 @@ impl Logins {
         let Some(expiry_s) = connection.with_session(|session| session.map(|session| session.expiry_s())) else {
             return;
         };
-        let (client_id, now) = (&connection.client_id, connection.now());
+        let client_id = &connection.client_id;
+        let now = connection.now();
         let expiry = now.plus_ms(u64::from(expiry_s) * 1000);
         let mut offline = self.offline.lock();
         if offline.by_client.get(client_id).is_some_and(|(epoch, ..)| *epoch > connection.epoch) {

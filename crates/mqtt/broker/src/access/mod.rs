@@ -118,10 +118,12 @@ impl AccessEnforcer {
             return;
         }
         // The rule is compiled without its end, so any time serves.
-        let (rule, now) = (CompiledBlockRules::new([rule]), ClusterTime(0));
+        let rule = CompiledBlockRules::new([rule]);
+        let now = ClusterTime(0);
         for shard in 0..self.registry.shard_count() {
             for connection in self.registry.connections_in(shard) {
-                let (id, user) = (Some(connection.client_id.as_str()), &connection.account.username);
+                let id = Some(connection.client_id.as_str());
+                let user = &connection.account.username;
                 if !connection.is_allowed_from(|ip| rule.find_blocking_rule(id, user, ip.to_canonical(), now).is_none())
                 {
                     self.recheck(&connection);
@@ -139,7 +141,8 @@ impl AccessEnforcer {
 
     /// Closes the connection if it is no longer allowed, and otherwise suspends and resumes its subscriptions.
     pub(crate) fn recheck(&self, connection: &Arc<Connection>) {
-        let (account, client_id) = (&connection.account, &connection.client_id);
+        let account = &connection.account;
+        let client_id = &connection.client_id;
         let may_connect = |source| {
             self.admission.may_connect(account, Some(client_id.as_str()), source) == ConnectPermission::Allowed
         };

@@ -36,7 +36,8 @@ impl AccessEnforcer {
             let _woken = tokio::time::timeout(CHECK_INTERVAL, self.changed.notified()).await;
             let Some(log) = self.inboxes.log() else { continue };
             for group in log.groups() {
-                let (access_version, mut leads) = (self.admission.access_version(), false);
+                let access_version = self.admission.access_version();
+                let mut leads = false;
                 log.inspect_if_leader(group, &mut |_, _| leads = true);
                 let second_pass_at = match passes.get(&group).filter(|passed| passed.access_version == access_version) {
                     _ if !leads => {
@@ -69,7 +70,8 @@ impl AccessEnforcer {
         let changes = |(session, suspended): &(SessionView, Vec<String>)| {
             self.required_changes(session, suspended, keeps_non_shared)
         };
-        let (mut after, mut is_done) = (None, true);
+        let mut after = None;
+        let mut is_done = true;
         loop {
             let Some(mut sessions) = sessions_if_leader(log, group, after, BATCH_SIZE.into()) else { return false };
             let Some((last, _)) = sessions.last() else { return is_done };

@@ -140,7 +140,8 @@ impl Channel {
 
     /// Sends the queue until the future is dropped.
     pub(super) async fn run(self: Arc<Self>) {
-        let (mut clock, mut failing_since) = (None::<ClockSample>, None::<Instant>);
+        let mut clock = None::<ClockSample>;
+        let mut failing_since = None::<Instant>;
         loop {
             self.wait_for_work().await;
             let fresh = clock.filter(|one| self.lease.now().since(BootTime(one.sender_ms)) < CLOCK_SAMPLE_AGE_MAX_MS);
@@ -235,7 +236,8 @@ impl State {
     /// Skips the calls that have ended. Without a clock sample, the batch stops before the first call, and its response
     /// provides one.
     fn take_batch(&mut self, incarnation: Option<Incarnation>) -> Items {
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some((id, item)) = self.queue.pop_front()
         {
@@ -272,7 +274,8 @@ mod tests {
 
     #[test]
     fn only_a_call_on_a_responsive_node_outlasts_its_deadline() {
-        let (id, began) = ((MessageId::new(1, 2, 3), 1), Instant::now());
+        let id = (MessageId::new(1, 2, 3), 1);
+        let began = Instant::now();
         let deadline = began + OUTCOME_GRACE;
         for (sent_to, unanswered_since, expected) in [
             (None, None, deadline),

@@ -82,7 +82,8 @@ impl LocalCalls {
         if !connection.may_send() {
             return Err(CallFailure::Offline);
         }
-        let (topic, reply_topic) = (&call.message.topic, call.message.properties.response_topic.as_deref());
+        let topic = &call.message.topic;
+        let reply_topic = call.message.properties.response_topic.as_deref();
         if connection.protocol != Protocol::V5 && needs_mqtt_5(&call.message) {
             return Err(CallFailure::IdNotInTopic);
         }
@@ -100,7 +101,8 @@ impl LocalCalls {
 
     fn match_subscriptions(&self, connection: &Connection, message: &Arc<Message>) -> Option<Delivery> {
         let is_point_to_point = target_client(&message.topic) == Some(connection.client_id.as_str());
-        let (mut qos, mut subscription_ids) = (is_point_to_point.then_some(QoS::AtLeastOnce), Vec::new());
+        let mut qos = is_point_to_point.then_some(QoS::AtLeastOnce);
+        let mut subscription_ids = Vec::new();
         for (subscription, is_suspended) in self.subscriptions.states(&connection.session) {
             let filter = split_shared(&subscription.filter).map_or(subscription.filter.as_str(), |(_, filter)| filter);
             if !is_suspended && filter_matches(filter, &message.topic) {

@@ -102,7 +102,9 @@ impl Calls {
 
     /// The caller needs the permissions that the same request and reply would need over MQTT.
     pub(crate) fn authorize(&self, from: &HttpPublisher, call: &DeviceCall) -> Result<(), CallDenied> {
-        let (account, client_id, source) = (&*from.account, from.client_id.as_str(), from.source);
+        let account = &*from.account;
+        let client_id = from.client_id.as_str();
+        let source = from.source;
         // No subscription could receive what the device sends point-to-point to another client.
         if uncorrelated_topic(&call.message).and_then(target_client).is_some_and(|target| target != client_id) {
             return Err(CallDenied::ReplyTopic);
@@ -184,7 +186,8 @@ impl Calls {
     /// Completes only with a reply.
     async fn listen_on_all_nodes(&self, call: &DeviceCall, until: BootTime, deadline: Instant) -> CallOutcome {
         let call = without_payload(call);
-        let (mut nodes, mut listeners) = (HashSet::new(), FuturesUnordered::new());
+        let mut nodes = HashSet::new();
+        let mut listeners = FuturesUnordered::new();
         loop {
             for node in self.remote.live_peers().into_iter().map(Some).chain([None]) {
                 if nodes.insert(node) {
@@ -219,7 +222,8 @@ impl Calls {
 }
 
 fn without_payload(call: &DeviceCall) -> DeviceCall {
-    let (topic, properties) = (call.message.topic.clone(), call.message.properties.clone());
+    let topic = call.message.topic.clone();
+    let properties = call.message.properties.clone();
     let message = Message { topic, payload: Vec::new(), qos: call.message.qos, retain: false, properties };
     DeviceCall { message: Arc::new(message), ..call.clone() }
 }

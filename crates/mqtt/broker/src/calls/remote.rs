@@ -100,7 +100,9 @@ impl RemoteCalls {
         if running.len() >= max {
             return channel.report(id, CallOutcome::NotSent(CallFailure::Busy));
         }
-        let (channel, local, inbound) = (channel.clone(), self.local.clone(), self.inbound.clone());
+        let channel = channel.clone();
+        let local = self.local.clone();
+        let inbound = self.inbound.clone();
         let task = self.spawn(async move {
             let outcome = local.call(&call, step, send_by, deadline).await;
             channel.report(id, outcome);

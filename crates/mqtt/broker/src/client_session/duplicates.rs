@@ -53,8 +53,9 @@ mod tests {
     #[test]
     fn the_second_path_is_a_duplicate_unless_the_retained_store_sends_it() {
         for (unix_ms, retain, expected) in [(0, false, true), (0, true, true), (1, false, true), (1, true, false)] {
-            let (mut filter, mut properties, now) =
-                (DuplicateFilter::default(), MessageProperties::default(), BootTime(0));
+            let mut filter = DuplicateFilter::default();
+            let mut properties = MessageProperties::default();
+            let now = BootTime(0);
             properties.set_trace_id(MessageId::new(unix_ms, 0, 1));
             let message =
                 Arc::new(Message { topic: "t".into(), payload: Vec::new(), qos: QoS::AtLeastOnce, retain, properties });

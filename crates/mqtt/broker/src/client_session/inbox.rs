@@ -86,7 +86,8 @@ impl Inner {
     #[inline]
     pub(super) fn take_inbox_work(&mut self) -> InboxWork {
         let Some(cursor) = self.session.inbox() else { return InboxWork::default() };
-        let (reading, due) = (&mut self.inbox_read, cursor.report_due());
+        let reading = &mut self.inbox_read;
+        let due = cursor.report_due();
         let read = reading.may_have_more
             && !reading.read_requested
             && !reading.paused
@@ -126,7 +127,8 @@ impl ClientSession {
         let mut session = ClientSession::new(number, client_id, username);
         session.inbox = Some(Box::new(link));
         let inner = session.inner.get_mut();
-        (inner.session, inner.last_epoch) = (Session::with_inbox(start, expiry_s), epoch);
+        inner.session = Session::with_inbox(start, expiry_s);
+        inner.last_epoch = epoch;
         // The CONNECT handler performs the first read itself.
         inner.inbox_read.read_requested = true;
         session
@@ -152,7 +154,8 @@ impl ClientSession {
     fn update_state<R>(&self, wakes_connection: bool, change: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.inner.lock();
         let result = change(&mut inner);
-        let (needs, waker) = (inner.take_inbox_work(), inner.waker.take_if(|_| wakes_connection));
+        let needs = inner.take_inbox_work();
+        let waker = inner.waker.take_if(|_| wakes_connection);
         drop(inner);
         self.schedule_inbox_work(needs);
         if let Some(waker) = waker {
@@ -358,7 +361,8 @@ impl ClientSession {
         }
         self.detach_locked(&mut inner);
         inner.ended = true;
-        let (expiry_s, spell) = (inner.session.expiry_s(), inner.congestion.take());
+        let expiry_s = inner.session.expiry_s();
+        let spell = inner.congestion.take();
         drop(inner);
         end_congestion(spell);
         Some(Operation::Detach { progress, sent_below, expiry_s })

@@ -191,7 +191,9 @@ impl InboxLink {
             if copying.is_empty() {
                 copying.shrink_to_fit();
             }
-            let (attachment, filter, (partition, messages)) = (self.attachment, filter.to_owned(), Default::default());
+            let attachment = self.attachment;
+            let filter = filter.to_owned();
+            let (partition, messages) = Default::default();
             drop(self.propose(Operation::CopyRetained { attachment, filter, partition, messages, is_last: true }));
         }
     }

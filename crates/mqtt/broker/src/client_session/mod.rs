@@ -161,8 +161,10 @@ pub(crate) struct PollStats {
 
 impl ClientSession {
     pub(crate) fn new(number: u64, client_id: ClientId, username: Arc<str>) -> Self {
-        let (connected, memory_charged) = (AtomicBool::new(false), AtomicBool::new(true));
-        let (inner, identity) = (Mutex::default(), Mutex::default());
+        let connected = AtomicBool::new(false);
+        let memory_charged = AtomicBool::new(true);
+        let inner = Mutex::default();
+        let identity = Mutex::default();
         ClientSession {
             number,
             client_id,

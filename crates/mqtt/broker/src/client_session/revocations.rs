@@ -27,7 +27,8 @@ impl Revocations {
         }
         self.0.get_or_init(|| {
             let confirmation = store.confirm_revocations(client_id, granted)?;
-            let ((result, is_confirmed), mut task) = (watch::channel(false), JoinSet::new());
+            let (result, is_confirmed) = watch::channel(false);
+            let mut task = JoinSet::new();
             task.spawn(async move {
                 result.send_replace(confirmation.await);
             });

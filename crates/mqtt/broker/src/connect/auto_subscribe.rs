@@ -55,7 +55,8 @@ impl AutoSubscriber {
             if result == SubscribeResult::Refused(ReasonCode::NotAuthorized) {
                 denied.push(subscription);
             } else if outcome != "granted" {
-                let (client_id, filter) = (connection.client_id.as_str(), subscription.filter);
+                let client_id = connection.client_id.as_str();
+                let filter = subscription.filter;
                 tracing::debug!(?client_id, ?filter, reason = outcome, "skipped an auto-subscription");
             }
         }
@@ -85,7 +86,8 @@ impl AutoSubscriber {
             subscriptions.extract_if(.., |subscription| !self.fits_topic_limits(&subscription.filter)).count();
         Metrics::record_auto_subscriptions("invalid", skipped + too_large);
         if skipped + too_large > 0 {
-            let (client_id, count) = (connection.client_id.as_str(), skipped + too_large);
+            let client_id = connection.client_id.as_str();
+            let count = skipped + too_large;
             tracing::debug!(?client_id, count, "skipped auto-subscriptions whose filter is invalid for this client");
         }
 

@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn b_130_only_the_flapping_client_id_is_throttled() {
         let flapping = FlappingLimit::default();
-        let (a, b) = (ClientId::new("a").unwrap(), ClientId::new("b").unwrap());
+        let a = ClientId::new("a").unwrap();
+        let b = ClientId::new("b").unwrap();
         let at = |ms: u64| BootTime(1_000_000 + ms);
         assert!(flapping.admit(&a, 2, at(0)) && flapping.admit(&a, 2, at(1)));
         assert!(!flapping.admit(&a, 2, at(2)));
@@ -75,7 +76,8 @@ mod tests {
     #[test]
     fn checking_an_exhausted_limit_does_not_count_as_an_attempt() {
         let flapping = FlappingLimit::default();
-        let (a, now) = (ClientId::new("a").unwrap(), BootTime(1_000_000));
+        let a = ClientId::new("a").unwrap();
+        let now = BootTime(1_000_000);
         assert!(!flapping.is_exhausted(&a, 1, now) && !flapping.is_exhausted(&a, 1, now));
         assert!(flapping.admit(&a, 1, now));
         assert!(flapping.is_exhausted(&a, 1, now));

@@ -56,7 +56,8 @@ impl ReadCheckSelector {
 }
 
 fn read_checks(resources: &Resources, shared: &Arc<SharedDispatcher>, scope: ReadCheckScope) -> Arc<ReadChecks> {
-    let (shared, table) = (Arc::downgrade(shared), Arc::downgrade(&resources.subscriptions));
+    let shared = Arc::downgrade(shared);
+    let table = Arc::downgrade(&resources.subscriptions);
     let redispatch = move |Delivery { message, qos, group, .. }: &Delivery| {
         // A shared subscription's message that this member may not read goes to another member, except at QoS 0.
         if let Some(shared) = shared.upgrade()

@@ -38,7 +38,8 @@ impl Connection {
 
     /// Does not wait for other connections, and allocates nothing for a topic that repeats.
     pub(crate) fn record_finding(&self, cause: UndeliveredCause, topic: &str) {
-        let (topic, at_ms) = (truncated(topic), wall_clock().unix_ms());
+        let topic = truncated(topic);
+        let at_ms = wall_clock().unix_ms();
         let mut undelivered = self.undelivered.lock();
         self.has_undelivered.store(true, Ordering::Relaxed);
         let entries = undelivered.get_or_insert_default();
@@ -47,13 +48,16 @@ impl Connection {
             entries.retain(|entry| entry.cause != cause);
         }
         if let Some(same) = entries.iter_mut().find(|entry| entry.cause == cause && entry.topic == topic) {
-            (same.times, same.at_ms) = (same.times.saturating_add(1), at_ms);
+            same.times = same.times.saturating_add(1);
+            same.at_ms = at_ms;
         } else if entries.len() < UNDELIVERED_MAX {
             entries.reserve_exact(1);
             entries.push(Undelivered { cause, topic: topic.to_owned(), times: 1, at_ms });
         } else if let Some(oldest) = entries.iter_mut().min_by_key(|entry| (entry.cause != cause, entry.at_ms)) {
             topic.clone_into(&mut oldest.topic);
-            (oldest.cause, oldest.times, oldest.at_ms) = (cause, 1, at_ms);
+            oldest.cause = cause;
+            oldest.times = 1;
+            oldest.at_ms = at_ms;
         }
     }
 

@@ -132,7 +132,8 @@ impl RecentActivity {
 
     /// Unless the connection has published after `recent`, its next publish marks it as changed.
     pub(crate) fn quiet_period(&self, connection: &Connection, recent: BootTime) -> QuietPeriod {
-        let (epoch, enabled_at) = (connection.epoch, BootTime(self.enabled_at.load(Ordering::Relaxed)));
+        let epoch = connection.epoch;
+        let enabled_at = BootTime(self.enabled_at.load(Ordering::Relaxed));
         if connection.has_waiting_publish.load(Ordering::Acquire) {
             return QuietPeriod { epoch, since: connection.now(), follows_publish: true };
         }

@@ -30,7 +30,8 @@ mod tests {
     use rollcall_types::{MessageProperties, QoS};
 
     fn message(topic: &str, reply_topic: Option<&str>, id: Option<&str>) -> Message {
-        let (response_topic, correlation_data) = (reply_topic.map(str::to_owned), id.map(|id| id.as_bytes().to_vec()));
+        let response_topic = reply_topic.map(str::to_owned);
+        let correlation_data = id.map(|id| id.as_bytes().to_vec());
         let properties = MessageProperties { response_topic, correlation_data, ..MessageProperties::default() };
         Message { topic: topic.to_owned(), payload: Vec::new(), qos: QoS::AtMostOnce, retain: false, properties }
     }

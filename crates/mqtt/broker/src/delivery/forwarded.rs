@@ -33,7 +33,8 @@ impl DeliveryTarget for LocalDelivery {
             let rejected = !self.place_barriers(&message);
             return LocalDeliveryOutcome { rejected, ..LocalDeliveryOutcome::default() };
         }
-        let (mut slow, publisher) = (Backpressure::default(), part.publisher.as_ref());
+        let mut slow = Backpressure::default();
+        let publisher = part.publisher.as_ref();
         let mut matches =
             self.subscriptions.matching_sessions(&message, &MessageFields::inline(&message, publisher), None, part);
         if !age.is_zero() && !Mutant::ForwardingDelayIgnored.is_on() {

@@ -84,7 +84,8 @@ fn metadata(message: &Message) -> impl Hash + Eq {
 }
 
 fn hash_of(message: &Message) -> u64 {
-    let (payload, mut hasher) = (&message.payload, DefaultHasher::new());
+    let payload = &message.payload;
+    let mut hasher = DefaultHasher::new();
     (metadata(message), payload.first_chunk::<HASHED_BYTES>(), payload.last_chunk::<HASHED_BYTES>()).hash(&mut hasher);
     hasher.finish()
 }
@@ -97,7 +98,8 @@ mod tests {
     const BYTES: usize = 10_000;
 
     fn shared(index: &LargeMessages, change: impl FnOnce(&mut Message)) -> Delivery {
-        let (qos, properties) = (QoS::AtLeastOnce, MessageProperties::default());
+        let qos = QoS::AtLeastOnce;
+        let properties = MessageProperties::default();
         let mut message = Message { topic: "t".into(), payload: vec![0; BYTES], qos, retain: true, properties };
         change(&mut message);
         let mut delivery = Delivery::new(Arc::new(message), qos, BootTime(0));

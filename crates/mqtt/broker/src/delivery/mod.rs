@@ -394,7 +394,8 @@ impl LocalDelivery {
         }
 
         if session.record_overflow(dropped) {
-            let (client_id, username) = (session.client_id.clone(), session.username.clone());
+            let client_id = session.client_id.clone();
+            let username = session.username.clone();
             self.session_events.report_overflows(&[Overflow {
                 client_id,
                 username,
@@ -509,7 +510,8 @@ impl LocalDelivery {
         if !self.charge_delivery(delivery.qos) {
             return true;
         }
-        let (message, group) = (delivery.message.clone(), delivery.group.clone());
+        let message = delivery.message.clone();
+        let group = delivery.group.clone();
         if self.enqueue(member, delivery, false, now, backpressure) {
             return true;
         }

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_delivery_outlasts_one_generation_and_covers_no_other_subscription() {
-        let (mut recent, generation) = (RecentDeliveries::default(), GENERATION_ENTRIES_MAX as u64);
+        let mut recent = RecentDeliveries::default();
+        let generation = GENERATION_ENTRIES_MAX as u64;
         (0..=2 * generation).for_each(|id| recent.insert((id, Receiver::Node)));
         assert_eq!([0, generation].map(|id| recent.contains((id, Receiver::Node))), [false, true]);
         assert!(!recent.contains((generation, Receiver::Shared("$share/workers/jobs"))));

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_client_that_reconnects_in_a_loop_keeps_only_its_newest_records() {
-        let (closed, id) = (ClosedConnections::new(), |name: &str| ClientId::new(name).unwrap());
+        let closed = ClosedConnections::new();
+        let id = |name: &str| ClientId::new(name).unwrap();
         let others: Vec<_> = (0..2000).map(|number| id(&number.to_string())).collect();
         for other in &others {
             closed.record(other, ConnectionRecord::default());

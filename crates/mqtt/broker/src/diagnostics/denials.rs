@@ -44,7 +44,8 @@ pub(crate) struct Requester<'a> {
 
 impl<'a> Requester<'a> {
     pub(crate) fn of(connection: &'a Connection, admission: &'a dyn Admission) -> Self {
-        let (account, client_id) = (&*connection.account, connection.client_id.as_str());
+        let account = &*connection.account;
+        let client_id = connection.client_id.as_str();
         Requester { admission, account, client_id, source: connection.source, migrated_to: connection.migrated_to() }
     }
 

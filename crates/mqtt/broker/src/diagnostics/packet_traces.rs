@@ -37,7 +37,8 @@ impl PacketTraces {
 
     /// Adds a packet to the traces that select it. `topics` are its topic or its filters. The packet's time is set here.
     pub fn record(&self, client_id: &str, topics: &[&str], describe: impl Fn() -> TracedPacket) {
-        let (now, mut has_expired) = (Instant::now(), false);
+        let now = Instant::now();
+        let mut has_expired = false;
         for trace in self.traces.read().iter() {
             has_expired |= trace.expires_at <= now;
             if selects(&trace.filter, client_id, topics) {
@@ -101,7 +102,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_trace_is_bounded_and_expires_when_it_is_not_polled() {
-        let (traces, filter) = (PacketTraces::default(), PacketFilter { client_id: None, topic: Some("a/+".into()) });
+        let traces = PacketTraces::default();
+        let filter = PacketFilter { client_id: None, topic: Some("a/+".into()) };
         traces.poll(1, &filter).unwrap();
         traces.record("c", &["b/1"], packet);
         traces.record("c", &[], packet);

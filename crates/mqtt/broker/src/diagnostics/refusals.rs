@@ -42,7 +42,8 @@ impl RefusalLog {
     pub fn record_with_cause(&self, client: DeniedClient<'_>, cause: String, Denial { why, detail }: Denial) {
         let DeniedClient { address, client_id, username } = client;
         tracing::debug!(address, client_id, username, cause, why, action = detail.action.name(), "denied a client");
-        let (client_id, username) = (client_id.map(shortened_id), username.map(|name| truncated(name).to_owned()));
+        let client_id = client_id.map(shortened_id);
+        let username = username.map(|name| truncated(name).to_owned());
         let refusal = Refusal { at_ms: wall_clock().unix_ms(), times: 1, address, client_id, username, cause, why };
         self.store.lock().insert(RefusalRecord { refusal, detail });
     }
@@ -62,7 +63,8 @@ impl RefusalLog {
     }
 
     pub(crate) fn find_local(&self, query: RefusalQuery) -> Vec<RefusalRecord> {
-        let (client_id, limit) = (query.client_id.as_deref().map(shortened_id), query.limit.min(REFUSAL_HISTORY_MAX));
+        let client_id = query.client_id.as_deref().map(shortened_id);
+        let limit = query.limit.min(REFUSAL_HISTORY_MAX);
         self.store.lock().find(&RefusalQuery { client_id, limit, text: query.text })
     }
 }

@@ -154,7 +154,8 @@ impl Drain<'_> {
         let mut schedule = Schedule::new(self.remaining.len(), Instant::now(), time_limit());
         loop {
             self.remaining.retain(|connection| !connection.signals.is_closing());
-            let (now, remaining) = (Instant::now(), self.remaining.len());
+            let now = Instant::now();
+            let remaining = self.remaining.len();
             schedule.shorten(remaining, now, time_limit());
             let count = reconnects.available().max(schedule.overdue(remaining, now)).min(remaining);
             for connection in self.remaining.drain(..count) {
@@ -173,7 +174,8 @@ impl Drain<'_> {
     /// Closes the remaining connections at once. Then waits until all sockets are closed and all releases are applied.
     /// Takes at most `budget`.
     pub async fn finish(self, budget: Duration) -> DrainReport {
-        let (start, Drain { drainer, remaining, mut closing, notified }) = (Instant::now(), self);
+        let start = Instant::now();
+        let Drain { drainer, remaining, mut closing, notified } = self;
         remaining.into_iter().for_each(|connection| closing.push(connection));
         let patience = HANDSHAKE_TIMEOUT.min(budget.mul_f64(HANDSHAKE_FRACTION));
         let _ = timeout(patience, drainer.sockets.wait_all_closed()).await;

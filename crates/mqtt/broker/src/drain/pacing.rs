@@ -67,8 +67,11 @@ mod tests {
 
     /// Moves clients to nodes that accept `rate` per second. Returns the total time and the longest time offline.
     fn simulate(mut remaining: usize, rate: usize, backoff: Duration) -> (Duration, Duration) {
-        let (start, mut window, mut offline) = (Instant::now(), Window::default(), VecDeque::new());
-        let (mut now, mut longest) = (start, Duration::ZERO);
+        let start = Instant::now();
+        let mut window = Window::default();
+        let mut offline = VecDeque::new();
+        let mut now = start;
+        let mut longest = Duration::ZERO;
         while remaining + offline.len() > 0 {
             let count = window.size(now).saturating_sub(offline.len()).min(remaining);
             offline.extend(std::iter::repeat_n(now, count));

@@ -34,7 +34,8 @@ impl PendingWrites {
 
     /// Waits for the writes that are pending now, but not for later ones.
     pub(crate) async fn wait(&self) {
-        let (end, mut numbers) = (self.next_number.load(SeqCst), self.numbers.subscribe());
+        let end = self.next_number.load(SeqCst);
+        let mut numbers = self.numbers.subscribe();
         // This cannot fail, because `self` owns a sender.
         let _ = numbers.wait_for(|numbers| numbers.first().is_none_or(|oldest| *oldest >= end)).await;
     }
@@ -59,7 +60,8 @@ mod tests {
     fn a_wait_covers_all_earlier_writes_and_no_later_one() {
         let writes = PendingWrites::default();
         let earlier = [writes.begin(), writes.begin()];
-        let (mut wait, mut later) = (writes.wait().boxed(), Vec::new());
+        let mut wait = writes.wait().boxed();
+        let mut later = Vec::new();
         for write in earlier.into_iter().rev() {
             assert_eq!(wait.as_mut().now_or_never(), None);
             later.push(writes.begin());

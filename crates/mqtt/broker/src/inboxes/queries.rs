@@ -116,7 +116,8 @@ pub(crate) fn sessions_if_leader(
     after: Option<ClientId>,
     limit: u32,
 ) -> Option<Vec<(SessionView, Vec<String>)>> {
-    let (query, mut page) = (Query::Sessions(after, limit), None);
+    let query = Query::Sessions(after, limit);
+    let mut page = None;
     log.inspect_if_leader(group, &mut |state, now| {
         if let InboxQueryResponse::Sessions(sessions) = state.execute_query(&query, now) {
             let suspended: Vec<_> = sessions.iter().map(|one| state.suspended_filters(&one.client_id)).collect();

@@ -35,7 +35,8 @@ impl MessageTagger {
     }
 
     pub(crate) fn start(&self, new: &[String], period: Duration) {
-        let ((filters, _), until) = (&mut *self.state.lock(), Instant::now() + period);
+        let (filters, _) = &mut *self.state.lock();
+        let until = Instant::now() + period;
         if filters.len() + new.len() > FILTERS_MAX {
             *filters = [(None, until)].into();
         } else {
@@ -60,7 +61,8 @@ impl MessageTagger {
     }
 
     fn next_id(&self, topic: &str) -> Option<MessageId> {
-        let ((filters, last_id), now) = (&mut *self.state.lock(), Instant::now());
+        let (filters, last_id) = &mut *self.state.lock();
+        let now = Instant::now();
         filters.retain(|(_, until)| *until > now);
         self.is_active.store(!filters.is_empty(), Ordering::Release);
         filters.iter().find(|(filter, _)| filter.as_ref().is_none_or(|filter| may_overlap(filter, topic)))?;
@@ -75,7 +77,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn matching_topics_get_distinct_ids_for_a_limited_time() {
-        let (tagger, period) = (MessageTagger::new(), Duration::from_secs(10));
+        let tagger = MessageTagger::new();
+        let period = Duration::from_secs(10);
         tagger.start(&["a/+/#".to_owned()], period);
         assert_ne!(tagger.next_id("a/b"), tagger.next_id("a/b"));
         assert_eq!([tagger.next_id("a"), tagger.next_id("b/b")], [None, None]);

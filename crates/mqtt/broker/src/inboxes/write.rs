@@ -46,7 +46,8 @@ impl Inboxes {
     /// Resolves once the subscriptions are committed and every node with a lease knows them.
     pub(crate) fn subscribe(&self, link: &InboxLink, subscriptions: Vec<Subscription>) -> RoutePropagation {
         let proposed = link.propose(Operation::Subscribe(link.attachment, subscriptions));
-        let (routes, group) = (self.subscriptions.route_announcer(), link.group.id);
+        let routes = self.subscriptions.route_announcer();
+        let group = link.group.id;
         Box::pin(async move {
             let Ok(Outcome::Subscribed(index)) = proposed.await else { return false };
             match routes {
@@ -58,7 +59,8 @@ impl Inboxes {
 
     /// Like [`Self::subscribe`] without a commit. Returns false unless the inbox already has these subscriptions.
     pub(crate) async fn confirm_subscribed(&self, link: &InboxLink, subscriptions: Vec<Subscription>) -> bool {
-        let (log, group) = (&link.group.log, link.group.id);
+        let log = &link.group.log;
+        let group = link.group.id;
         let query = Query::HasSubscriptions(link.attachment, subscriptions);
         let response = match log.query_local(group, &query) {
             found @ Some(InboxQueryResponse::HasSubscriptions(Some(_))) => found,

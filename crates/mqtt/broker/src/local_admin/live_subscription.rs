@@ -114,8 +114,11 @@ impl LiveSubscriptions {
     }
 
     fn open_session(&self) -> Option<OperatorSession> {
-        let (incarnation, client_id) = (self.lease.serving()?, ClientId::new(CLIENT_ID).ok()?);
-        let (number, epoch, account) = (self.registry.next_number(), Epoch(0), Account::new("", Role::Client));
+        let incarnation = self.lease.serving()?;
+        let client_id = ClientId::new(CLIENT_ID).ok()?;
+        let number = self.registry.next_number();
+        let epoch = Epoch(0);
+        let account = Account::new("", Role::Client);
         let session = ClientSession::new(self.registry.next_number(), client_id.clone(), Arc::from(""));
         let params = AttachParams {
             session_expiry_s: 0,
@@ -150,7 +153,8 @@ impl Drop for OperatorSession {
 impl Forwarder {
     async fn run(mut self, session: OperatorSession) {
         let connection = &session.connection;
-        let (mut checks, mut dropped_by_session) = (interval(LEASE_CHECK_INTERVAL), 0);
+        let mut checks = interval(LEASE_CHECK_INTERVAL);
+        let mut dropped_by_session = 0;
         while connection.lease_state() != rollcall_contracts::LeaseState::Ended {
             tokio::select! {
                 _ = checks.tick() => {

@@ -39,7 +39,8 @@ impl LocalAdmin {
             probes: &proposed.probes,
         };
         let count = async {
-            let (mut total, mut groups) = (self.count_local_sessions(&comparison).await, Vec::new());
+            let mut total = self.count_local_sessions(&comparison).await;
+            let mut groups = Vec::new();
             if let Some(log) = log {
                 for group in log.groups() {
                     if let Some(impact) = comparison.count_offline_sessions(&**log, group).await {
@@ -88,7 +89,8 @@ impl LocalAdmin {
 impl Comparison<'_> {
     /// Returns `None` unless this node leads the group.
     async fn count_offline_sessions(&self, log: &dyn InboxLog, group: InboxGroup) -> Option<PolicyImpact> {
-        let (mut total, mut after) = (PolicyImpact::default(), None);
+        let mut total = PolicyImpact::default();
+        let mut after = None;
         loop {
             let page = sessions_if_leader(log, group, after, BATCH_SIZE.into())?;
             let Some((last, _)) = page.last() else { return Some(total) };
@@ -106,7 +108,8 @@ impl Comparison<'_> {
     }
 
     fn impact_on(&self, client: &Client<'_>) -> PolicyImpact {
-        let (id, source) = (client.id.as_str(), client.identity.source);
+        let id = client.id.as_str();
+        let source = client.identity.source;
         let loses_publish = |probe: &PublishProbe| {
             let topic = probe.topic_for(id, &client.identity.account.username);
             let request = PermissionRequest::publish(id, &topic, source);
@@ -129,7 +132,8 @@ impl Comparison<'_> {
             }
         }
         if impact != PolicyImpact::default() {
-            (impact.clients_affected, impact.examples) = (1, vec![client.id.clone()]);
+            impact.clients_affected = 1;
+            impact.examples = vec![client.id.clone()];
         }
         PolicyImpact { clients_checked: 1, ..impact }
     }

@@ -30,7 +30,9 @@ impl LocalAdmin {
     pub(super) fn interest_page(&self, prefix: &str, after: &str, max: u32, with_members: bool) -> PeerReply {
         let max = usize::try_from(max).unwrap_or(usize::MAX).clamp(1, INTERESTS_PER_PAGE_MAX);
         let announced_routes = self.subscriptions.announced_routes(prefix, after, max + 1);
-        let (mut interests, mut bytes, all) = (Vec::new(), 0, announced_routes.len());
+        let mut interests = Vec::new();
+        let mut bytes = 0;
+        let all = announced_routes.len();
         for (filter, subscriptions) in announced_routes.into_iter().take(max) {
             let members = match with_members && split_shared(&filter).is_some() {
                 true => self.local_members(&filter),

@@ -49,7 +49,8 @@ impl LocalAdmin {
         window: &Window,
     ) -> Matches<FoundSubscription> {
         let mut states = Vec::new();
-        let (mut scan, node) = (Scan::new(window), self.local_node());
+        let mut scan = Scan::new(window);
+        let node = self.local_node();
         for session in sessions.take(BATCH_SIZE).filter(|session| !session.has_inbox()) {
             let subscriptions = self.subscriptions.states(session);
             for (subscription, _) in &subscriptions {
@@ -97,7 +98,8 @@ impl LocalAdmin {
         delay_ms_min: u64,
         window: &Window,
     ) -> Matches<DelayedSubscriber> {
-        let (mut scan, node) = (Scan::new(window), self.local_node());
+        let mut scan = Scan::new(window);
+        let node = self.local_node();
         for connection in connections {
             let now = connection.now();
             let delay_ms = connection.with_session(|session| session.map_or(0, |session| session.delay_ms(now)));

@@ -60,7 +60,8 @@ impl LocationCache {
     pub(crate) fn invalidate(&self, client_id: &ClientId) {
         let is_watched = self.entries.read().contains_key(client_id);
         if is_watched && let Some(entry) = self.entries.write().get_mut(client_id) {
-            (entry.version, entry.location) = (self.next_version(), None);
+            entry.version = self.next_version();
+            entry.location = None;
         }
     }
 
@@ -86,7 +87,8 @@ mod tests {
     const STORED: Location = Location { node: None, may_have_inbox: true };
 
     fn watched() -> (LocationCache, ClientId, Version) {
-        let (cache, id) = (LocationCache::default(), ClientId::new("d").unwrap());
+        let cache = LocationCache::default();
+        let id = ClientId::new("d").unwrap();
         assert_eq!(cache.version(&id, TERM), None);
         cache.insert(id.clone(), TERM);
         let version = cache.version(&id, TERM).unwrap();

@@ -118,7 +118,8 @@ impl LookupWorker {
 
     pub(super) async fn run(mut self) {
         while let Some(first) = self.requests.recv().await {
-            let (mut bytes, mut batch) = (first.client_id.as_str().len(), vec![first]);
+            let mut bytes = first.client_id.as_str().len();
+            let mut batch = vec![first];
             while batch.len() < BATCH_LOOKUPS_MAX
                 && bytes < BATCH_BYTES_MAX
                 && let Ok(next) = self.requests.try_recv()
@@ -139,12 +140,15 @@ impl LookupWorker {
     /// Returns false if the read failed.
     async fn serve(&mut self, batch: &mut [LookupRequest]) -> bool {
         if self.counting_since.is_none_or(|since| since.elapsed() >= COUNTING_PERIOD) {
-            (self.counts, self.counting_since) = (HashMap::new(), Some(Instant::now()));
+            self.counts = HashMap::new();
+            self.counting_since = Some(Instant::now());
         }
         batch.sort_unstable_by(|one, other| one.client_id.cmp(&other.client_id));
-        let (incarnation, awaited) = (self.lease.serving().unwrap_or_default(), awaited_count(batch));
+        let incarnation = self.lease.serving().unwrap_or_default();
+        let awaited = awaited_count(batch);
         let clients: Vec<_> = batch.chunk_by_mut(|one, other| one.client_id == other.client_id).collect();
-        let (mut ids, mut versions) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut versions = Vec::new();
         for requests in &clients {
             let client_id = &requests[0].client_id;
             if Mutant::LocationCachedWithoutWatch.is_on() {

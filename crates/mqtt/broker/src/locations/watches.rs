@@ -62,7 +62,8 @@ impl Watcher {
     pub(super) async fn run(mut self) {
         let mut next_sweep = Instant::now();
         loop {
-            let (before, mut busy) = (self.watched.len(), Vec::new());
+            let before = self.watched.len();
+            let mut busy = Vec::new();
             tokio::select! {
                 biased;
                 () = sleep_until(next_sweep), if before > 0 => {

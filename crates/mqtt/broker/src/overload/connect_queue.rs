@@ -52,7 +52,8 @@ impl ConnectQueue {
     /// not do as a signal, because a slow link or disk needs more slots and not fewer.
     pub(super) async fn adapt(&self) {
         loop {
-            let (mut limit, mut idle_probes) = (SLOTS_INITIAL.min(self.slots_max), 0);
+            let mut limit = SLOTS_INITIAL.min(self.slots_max);
+            let mut idle_probes = 0;
             self.slots.set_limit(limit);
             self.has_waiter.notified().await;
             while idle_probes < IDLE_PROBES {
@@ -133,8 +134,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_slots_grow_under_demand_and_shrink_while_timers_are_late() {
-        let (queue, latest_start) = (std::sync::Arc::new(ConnectQueue::new(64)), Instant::now() + 60 * SLOT_TIMEOUT);
-        let (mut tasks, adapted) = (tokio::task::JoinSet::new(), queue.clone());
+        let queue = std::sync::Arc::new(ConnectQueue::new(64));
+        let latest_start = Instant::now() + 60 * SLOT_TIMEOUT;
+        let mut tasks = tokio::task::JoinSet::new();
+        let adapted = queue.clone();
         tasks.spawn(async move { adapted.adapt().await });
         for queue in vec![queue.clone(); 2000] {
             tasks.spawn(async move {
@@ -157,7 +160,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_slots_stay_busy_and_the_excess_is_never_started() {
-        let (queue, latest_start) = (ConnectQueue::new(2), Instant::now() + Duration::from_millis(4750));
+        let queue = ConnectQueue::new(2);
+        let latest_start = Instant::now() + Duration::from_millis(4750);
         let storm =
             join_all((0..30).map(|_| queue.run(latest_start, pending(), async { sleep(SLOT_TIMEOUT / 2).await })));
         let (results, congested) = tokio::join!(storm, async {
@@ -171,7 +175,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_idle_connect_frees_its_slot_at_once() {
-        let (queue, start) = (ConnectQueue::new(1), Instant::now());
+        let queue = ConnectQueue::new(1);
+        let start = Instant::now();
         let idle = queue.run(start, ready(()), sleep(SLOT_TIMEOUT));
         let next = queue.run(start + SLOT_TIMEOUT, pending(), async { start.elapsed() });
         assert_eq!(tokio::join!(idle, next), (Some(()), Some(Duration::ZERO)));
@@ -179,7 +184,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_connect_frees_its_slot_and_still_completes() {
-        let (queue, start) = (ConnectQueue::new(1), Instant::now());
+        let queue = ConnectQueue::new(1);
+        let start = Instant::now();
         let stalled = queue.run(start, pending(), sleep(9 * SLOT_TIMEOUT));
         let next = queue.run(start + 5 * SLOT_TIMEOUT, pending(), async { start.elapsed() });
         assert_eq!(tokio::join!(stalled, next), (Some(()), Some(SLOT_TIMEOUT)));

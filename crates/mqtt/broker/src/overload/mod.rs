@@ -224,7 +224,8 @@ impl OverloadControl {
             )
         });
         let memory = self.memory_shortage().map(|(MemoryUsage { used, limit }, max)| {
-            let (used, limit) = (used >> 20, limit >> 20);
+            let used = used >> 20;
+            let limit = limit >> 20;
             format!("the node uses {used} of {limit} MiB and accepts at most {max} clients; add memory or nodes")
         });
         let connects = self.last_busy.lock().filter(|last| last.elapsed() < QUIET_PERIOD).map(|_| {

@@ -73,8 +73,10 @@ mod tests {
 
     #[test]
     fn a_lasting_queue_is_limited_by_its_throughput() {
-        let (mut waiters, start) = (Waiters::default(), Instant::now());
-        let (first, now) = (waiters.add(start), start + CONGESTION_DELAY);
+        let mut waiters = Waiters::default();
+        let start = Instant::now();
+        let first = waiters.add(start);
+        let now = start + CONGESTION_DELAY;
         for _ in 0..100 {
             waiters.add(now);
             waiters.record_start(now);
@@ -88,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_burst_is_limited_only_by_its_delay() {
-        let (mut waiters, start) = (Waiters::default(), Instant::now());
+        let mut waiters = Waiters::default();
+        let start = Instant::now();
         for _ in 0..10 * LENGTH_MIN {
             waiters.add(start);
         }

@@ -84,7 +84,10 @@ impl Publisher {
             let planned = self.exporter.plan(&record, sender.source.map(|endpoint| &**endpoint), if_full);
             return self.continue_with(from, planned, (id, message), acknowledged);
         }
-        let (this, from, message, source) = (self.clone(), from.clone(), message.clone(), sender.source.cloned());
+        let this = self.clone();
+        let from = from.clone();
+        let message = message.clone();
+        let source = sender.source.cloned();
         PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
             let exporter = this.exporter.clone();
             match this.evaluator.offload(move || exporter.plan(&record, source.as_deref(), if_full)).await {
@@ -140,7 +143,8 @@ impl Publisher {
         let Some(groups) = awaited_groups else { return progress };
         // All publishers share a group's queue, which a few small messages with `FOREACH` could otherwise fill. An
         // empty operation behind the records shows when they are stored.
-        let (exporter, incarnation) = (self.exporter.clone(), from.incarnation());
+        let exporter = self.exporter.clone();
+        let incarnation = from.incarnation();
         progress.after_dispatch(move |progress| {
             let stored: Vec<_> =
                 groups.into_iter().filter_map(|group| exporter.propose_empty(group, incarnation)).collect();
@@ -157,7 +161,8 @@ impl Publisher {
         from: &O,
         qos: QoS,
     ) -> Option<impl Future<Output = DeliveryResult> + Send + use<O>> {
-        let (planned, incarnation) = (from.exports()?, from.incarnation());
+        let planned = from.exports()?;
+        let incarnation = from.incarnation();
         // A later connection resends QoS 1 and 2 messages, so the late copy of an earlier connection is refused.
         let publisher = from.connection_id().filter(|_| qos > QoS::AtMostOnce && planned.is_required());
         let proposed = match from.republished() {

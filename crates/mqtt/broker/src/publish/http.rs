@@ -31,7 +31,9 @@ impl Publisher {
         self.registry.activity.record_http_publish(&from, &*self.lease);
         if !self.admission.may_publish(&from.account, from.client_id.as_str(), &message, from.source) {
             self.metrics.record_dropped(DropReason::NotAuthorized);
-            let (account, client_id, source) = (&*from.account, from.client_id.as_str(), from.source);
+            let account = &*from.account;
+            let client_id = from.client_id.as_str();
+            let source = from.source;
             let address = SocketAddr::new(source, 0).to_string();
             self.refusals.record(
                 DeniedClient { address, client_id: Some(client_id), username: Some(&account.username) },

@@ -71,13 +71,17 @@ impl InboxWriter {
         id: u64,
         groups: TargetGroups,
     ) -> impl Future<Output = DeliveryResult> + Send + use<O> {
-        let (incarnation, client_hash, is_source) = (from.incarnation(), from.client_hash(), from.is_source());
+        let incarnation = from.incarnation();
+        let client_hash = from.client_hash();
+        let is_source = from.is_source();
         let propose = |(group, to)| {
             let publish = Publish { message: message.clone(), publisher: from.connection_id(), id, to };
             (group, self.inboxes.propose_publish(group, incarnation, publish))
         };
         let proposals: SmallVec<[_; 1]> = groups.into_iter().map(propose).collect();
-        let (this, message, started_at) = (self.clone(), message.clone(), batch::instant());
+        let this = self.clone();
+        let message = message.clone();
+        let started_at = batch::instant();
 
         async move {
             let mut pressure = 0;
@@ -170,7 +174,8 @@ impl InboxWriter {
         let (direct, receipts) = match &split {
             Some((_, others)) => {
                 others.iter().for_each(|records| self.exporter.charge(records));
-                let (log, client_id) = (link.group.log.clone(), from.client_id.clone());
+                let log = link.group.log.clone();
+                let client_id = from.client_id.clone();
                 let receipts = Receipts { log, client_id, epoch: from.epoch, incarnation: from.incarnation };
                 let groups: Vec<_> = others.iter().map(|records| records.group).collect();
 
@@ -209,7 +214,8 @@ impl InboxWriter {
             proposed = Box::pin(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) });
         }
 
-        let (this, started_at) = (self.clone(), Instant::now());
+        let this = self.clone();
+        let started_at = Instant::now();
         let deliveries = Box::pin(async move {
             let outcome = proposed.await;
             if let Ok(Outcome::Queued(queued)) = &outcome {
@@ -254,7 +260,8 @@ impl InboxWriter {
 
         // The next message waits until this guard is dropped, which happens right after the proposal.
         let turn = last_proposal.insert(CancellationToken::new()).clone().drop_guard();
-        let (group, incarnation) = (link.group.clone(), link.incarnation);
+        let group = link.group.clone();
+        let incarnation = link.incarnation;
         let task = self.publish_tasks.spawn(async move {
             let outcome = direct.outcome().await;
             OptionFuture::from(earlier.map(CancellationToken::cancelled_owned)).await;

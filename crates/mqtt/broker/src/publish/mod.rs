@@ -303,7 +303,9 @@ impl Publisher {
             return self.dispatch(from, message, acknowledged);
         }
 
-        let (this, from, message) = (self.clone(), from.clone(), message.clone());
+        let this = self.clone();
+        let from = from.clone();
+        let message = message.clone();
         PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
             this.wait_for_earlier(&from).await;
             match this.queue_check.is_any_full(from.client_id(), &message).await {
@@ -328,7 +330,9 @@ impl Publisher {
         if message.qos > QoS::AtMostOnce
             && let Some(routes_known) = self.peers.inbox_routes_pending()
         {
-            let (this, from, message) = (self.clone(), from.clone(), message.clone());
+            let this = self.clone();
+            let from = from.clone();
+            let message = message.clone();
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 if !routes_known.await {
                     return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
@@ -354,7 +358,9 @@ impl Publisher {
         // The publisher is paused for a point-to-point message, and for a commit that its next step depends on.
         let is_point_to_point = target_client(&message.topic).is_some();
         if is_point_to_point || (must_retain && acknowledged && self.pauses_for_commit(from)) {
-            let (this, from, message) = (self.clone(), from.clone(), message.clone());
+            let this = self.clone();
+            let from = from.clone();
+            let message = message.clone();
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 let in_flight = if must_retain { Some(this.retained.in_flight.track(&message.topic)) } else { None };
                 this.commit_then_route(&from, &message).await.holding(in_flight)

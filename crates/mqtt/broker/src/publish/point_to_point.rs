@@ -62,7 +62,8 @@ impl PointToPoint {
 
     /// Like [`Self::send_to_client`], but retries a QoS 1 or 2 will, which has no publisher to do that.
     pub(crate) async fn send_will(&self, client: &str, will: &Arc<Message>, id: u64) -> PublishOutcome {
-        let (id, mut backpressure) = (is_will_id(id).then_some(id), Backpressure::default());
+        let id = is_will_id(id).then_some(id);
+        let mut backpressure = Backpressure::default();
         let deadline = Instant::now() + WILL_TIMEOUT;
         loop {
             let outcome = self.try_send(client, will, id, None, &mut backpressure).await;

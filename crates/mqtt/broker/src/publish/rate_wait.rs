@@ -99,7 +99,9 @@ mod tests {
     async fn many_waiters_poll_no_more_than_one_and_all_are_served() {
         const WAITING: usize = 100;
         const EVERY_MS: u64 = 3;
-        let (began, admitted, asked) = (Instant::now(), Cell::new(0), Cell::new(0));
+        let began = Instant::now();
+        let admitted = Cell::new(0);
+        let asked = Cell::new(0);
         // One each time, and what was not taken is saved up.
         let charge = || {
             asked.set(asked.get() + 1);

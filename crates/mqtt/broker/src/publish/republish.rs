@@ -90,7 +90,8 @@ impl Republisher {
     /// Returns `None` while this node does not serve.
     #[must_use]
     pub fn new(publisher: &Arc<Publisher>, sink: &Arc<str>, skips_rules: bool) -> Option<Self> {
-        let (incarnation, client_id) = (publisher.lease.serving()?, ClientId::new(&format!("$sink/{sink}")).ok()?);
+        let incarnation = publisher.lease.serving()?;
+        let client_id = ClientId::new(&format!("$sink/{sink}")).ok()?;
         let origin = SourceOrigin { incarnation, client_id, retained_version: None, republished: None };
         Some(Republisher { publisher: publisher.clone(), origin, sink: sink.clone(), skips_rules })
     }
@@ -112,7 +113,8 @@ impl Republisher {
             return Err(UNAVAILABLE.into());
         }
         let hop = Hop::take(self.sink.clone(), Arc::make_mut(&mut record.message));
-        let (id, account) = (publisher.enricher.next_id(), Account::new(&*record.username, Role::Client));
+        let id = publisher.enricher.next_id();
+        let account = Account::new(&*record.username, Role::Client);
         let message = publisher.enricher.enrich(&record.client_id, &account, &record.message, Some(id)).into_owned();
         let record = Record { id, message, ..record };
         let is_routed = mode != RepublishMode::RetainOnly;
@@ -124,8 +126,9 @@ impl Republisher {
             let retained = ready(Ok(())).boxed();
             return Ok(AdmittedMessage { record, sequence, mode, planned, retained, in_flight: None });
         }
-        let (store, message, from) =
-            (publisher.retained.clone(), record.message.clone(), self.origin.client_id.clone());
+        let store = publisher.retained.clone();
+        let message = record.message.clone();
+        let from = self.origin.client_id.clone();
         let may_reject = is_routed && self.queues_reject() && message.qos > QoS::AtMostOnce;
         if may_reject && publisher.queue_check.is_any_full(&from, &message).await.ok_or(UNAVAILABLE)? {
             return Err(PublishOutcome::QueueFull { may_have_happened: false }.into());
@@ -140,10 +143,12 @@ impl Republisher {
     }
 
     async fn plan(&self, hop: Hop, record: &Record) -> Result<PlannedExports, AdmitError> {
-        let (exporter, message) = (&self.publisher.exporter, &record.message);
+        let exporter = &self.publisher.exporter;
+        let message = &record.message;
         let if_full = if message.qos == QoS::AtMostOnce { IfFull::Drop } else { IfFull::Reject };
         let work = exporter.rule_cost(&message.topic) * counted_bytes(message) as usize;
-        let (exporter, record) = (exporter.clone(), record.clone());
+        let exporter = exporter.clone();
+        let record = record.clone();
         let plan = move || exporter.plan_republished(&hop, &record, if_full).map_err(AdmitError::from);
         if work <= INLINE_RULE_BYTES_MAX {
             return plan();
@@ -181,7 +186,8 @@ impl Republisher {
             let record = republished.record.clone();
             let (publish, other_groups, _pending) = match republished.inbox_write.lock().take() {
                 Some(InboxWrite { message, mut groups, pending }) => {
-                    let (id, to) = (message_id(&record), take_recipients(&mut groups, group));
+                    let id = message_id(&record);
+                    let to = take_recipients(&mut groups, group);
                     (Some(Publish { message, publisher: None, id, to }), groups, Some(pending))
                 }
                 None => (None, Vec::new(), None),

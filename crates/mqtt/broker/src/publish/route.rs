@@ -64,7 +64,9 @@ impl Publisher {
         // If too many messages wait to be routed, pause the publisher and try again later.
         let has_waiting = !self.delivery.unrouted.is_empty() || !self.delivery.deferred.is_empty();
         if has_waiting && let Some(relief) = self.routing_backpressure(from.client_id()) {
-            let (this, from, message) = (self.clone(), from.clone(), message.clone());
+            let this = self.clone();
+            let from = from.clone();
+            let message = message.clone();
             return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 relief.await;
                 this.route(&from, &message)
@@ -340,7 +342,9 @@ impl Publisher {
         // Queue the message for the other nodes.
         let guard = from.connection().and_then(|connection| connection.will_guard());
         let mut queued = self.peers.clone().publish_guarded(message.clone(), fan_out, guard);
-        let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
+        let this = self.clone();
+        let message = message.clone();
+        let incarnation = from.incarnation();
         let local =
             LocalResult { matched, peers_decide, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
 

@@ -106,7 +106,8 @@ impl SlowSubscribers {
     }
 
     pub(crate) fn local_congested_topics(&self, query: &CongestionQuery) -> Vec<CongestedTopic> {
-        let (now, stalled_after) = (self.lease.now(), Duration::from_millis(query.stalled_after_ms));
+        let now = self.lease.now();
+        let stalled_after = Duration::from_millis(query.stalled_after_ms);
         let has_memory = self.memory.used() < self.memory_bytes_max / SINK_MEMORY_DIVISOR;
         let check = |(topic, target): &(String, Option<ClientId>)| {
             let mut sessions = self.subscriptions.possible_recipients(topic);
@@ -131,7 +132,8 @@ impl SlowSubscribers {
         }
         watched.extend(topics.iter().filter_map(|topic| ClientId::new(target_client(topic)?).ok()));
         let audience = Audience { topics, clients: watched, stalled_after_ms: STALLED_AFTER_MS };
-        let (mut backlogs, query) = (self.local_backlogs(&audience), Query::Backlogs(Box::new(audience.clone())));
+        let mut backlogs = self.local_backlogs(&audience);
+        let query = Query::Backlogs(Box::new(audience.clone()));
         let (stored, remote) =
             join(self.query_inboxes(query), self.query_peers(PeerRequest::ListBacklogs(audience))).await;
         for response in stored {
@@ -148,7 +150,8 @@ impl SlowSubscribers {
     }
 
     pub(crate) fn local_backlogs(&self, audience: &Audience) -> Vec<ClientBacklog> {
-        let (now, stalled_after) = (self.lease.now(), Duration::from_millis(audience.stalled_after_ms));
+        let now = self.lease.now();
+        let stalled_after = Duration::from_millis(audience.stalled_after_ms);
         let listed = audience.clients.iter().filter_map(|id| Some(self.registry.connection_of(id)?.session.clone()));
         let subscribed = audience.topics.iter().flat_map(|topic| self.subscriptions.possible_recipients(topic));
         let congested = subscribed.filter(|session| session.is_slow(stalled_after, now));

@@ -39,7 +39,8 @@ pub(super) fn record_match_later<O: Origin>(
     progress: PublishProgress,
 ) -> PublishProgress {
     let Some(connection) = from.connection().cloned() else { return progress };
-    let (message, is_exported) = (message.clone(), is_exported(from));
+    let message = message.clone();
+    let is_exported = is_exported(from);
     let record = move |outcome: PublishOutcome| {
         let PublishOutcome::Accepted { matched } = outcome else { return Err(outcome) };
         record_on(&connection, &message, matched || is_exported);

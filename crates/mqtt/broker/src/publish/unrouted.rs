@@ -78,7 +78,8 @@ impl<O: Origin> Unrouted<O> {
         self,
         commit: impl Future<Output = Result<(), PublishOutcome>> + Send + 'static,
     ) -> PublishProgress {
-        let (this, ended) = (Unrouted::new(&self.publisher, &self.from, &self.message), self.connection_end());
+        let this = Unrouted::new(&self.publisher, &self.from, &self.message);
+        let ended = self.connection_end();
         let located = async move {
             commit.await?;
             Ok(locate_until(this.begin_lookups(), ended).await)
@@ -108,7 +109,8 @@ impl<O: Origin> Unrouted<O> {
     ) -> PublishProgress {
         let unrouted = self.publisher.delivery.unrouted.clone();
         let (sender, receiver) = oneshot::channel();
-        let (client_id, bytes) = (self.from.client_id().clone(), counted_bytes(&self.message) as usize);
+        let client_id = self.from.client_id().clone();
+        let bytes = counted_bytes(&self.message) as usize;
 
         // The queue polls this future once the publisher's earlier messages are routed.
         unrouted.push(Some(client_id), (bytes, HashSet::new()), async move {

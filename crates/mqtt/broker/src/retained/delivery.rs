@@ -295,7 +295,8 @@ impl Retained {
         messages.truncate(delayed.unwrap_or(usize::MAX));
 
         // Queue the messages. Those for a persistent session's inbox are copied in runs, and the others one by one.
-        let (session, granted) = (request.connection.session.clone(), request.qos);
+        let session = request.connection.session.clone();
+        let granted = request.qos;
         let is_copied = |message: &Message| session.reads_from_inbox(granted.min(message.qos));
         let mut done = 0;
         while let Some((message, age)) = messages.get(done) {
@@ -395,7 +396,8 @@ impl Retained {
             }
         }
 
-        let (qos, now) = (request.qos.min(message.qos), self.lease.now());
+        let qos = request.qos.min(message.qos);
+        let now = self.lease.now();
         if !self.delivery.charge_delivery(qos) {
             return Ok(true);
         }

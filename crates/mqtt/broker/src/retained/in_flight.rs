@@ -170,7 +170,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_flush_does_not_wait_for_the_later_messages_of_a_stream() {
         let in_flight = InFlight::new(PeerClient { links: None });
-        let (first, _second) = (in_flight.track("stream"), in_flight.track("stream"));
+        let first = in_flight.track("stream");
+        let _second = in_flight.track("stream");
         let advance = async {
             drop(first);
             in_flight.track("stream")

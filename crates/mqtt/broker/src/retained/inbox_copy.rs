@@ -41,7 +41,9 @@ impl RetainedRequest {
         if messages.is_empty() {
             return Ok(0);
         }
-        let (attachment, filter, partition) = (link.attachment, self.filter.clone(), self.next.partition);
+        let attachment = link.attachment;
+        let filter = self.filter.clone();
+        let partition = self.next.partition;
         let batch = &read[..messages.len()];
         let proposed =
             link.propose(Operation::CopyRetained { attachment, filter, partition, messages, is_last: false });

@@ -165,7 +165,8 @@ impl Retained {
             self.peer_flush.wait(outdated).await;
         }
         let _permit = self.read_permits.acquire().await;
-        let (mut candidates, mut position) = (Candidates::NotProbed, RetainedPosition::default());
+        let mut candidates = Candidates::NotProbed;
+        let mut position = RetainedPosition::default();
         while candidates.seek(&**store, filter, &mut position).await {
             let Ok(page) = store.matching(filter, position).await else { return true };
             match page.next {

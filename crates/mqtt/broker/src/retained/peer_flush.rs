@@ -94,7 +94,8 @@ impl PeerFlush {
     pub(crate) async fn report_stall(&self, outdated: u64) {
         let Some(links) = self.peers.links.as_deref() else { return };
         let report = async {
-            let (peers, request) = (self.peers.clone(), PeerRequest::RetainedStalled(links.local_node_id()));
+            let peers = self.peers.clone();
+            let request = PeerRequest::RetainedStalled(links.local_node_id());
             // A slow node must still get the report.
             let replies = self.report_tasks.spawn(async move { peers.request_all(&request).await });
             if timeout(STALL_REPORT_TIMEOUT, replies).await.is_err() {

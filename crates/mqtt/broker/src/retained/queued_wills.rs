@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn a_repair_does_not_cover_a_will_that_was_rejected_after_its_start() {
-        let (wills, partition) = (QueuedWills::default(), PartitionId(0));
+        let wills = QueuedWills::default();
+        let partition = PartitionId(0);
         wills.record_repaired(partition, 0);
         wills.record_rejected();
         wills.record_repaired(partition, 0);

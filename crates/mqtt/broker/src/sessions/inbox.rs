@@ -22,7 +22,8 @@ impl Sessions {
     /// returned future resolves when the detach proposal completes, and may be dropped. Returns `None` if the session
     /// has no inbox or has already ended.
     pub(crate) fn detach_from_inbox(&self, session: &Arc<ClientSession>, ends: bool) -> Option<BoxFuture<'static, ()>> {
-        let (link, detach) = (session.inbox.as_ref()?, session.close_inbox(ends)?);
+        let link = session.inbox.as_ref()?;
+        let detach = session.close_inbox(ends)?;
         self.inboxes.groups.get(&link.group.id)?.sessions.lock().remove(&link.attachment);
         let ends = matches!(detach, Operation::Detach { expiry_s: 0, .. });
         let accepting = link.qos_2_proposed.lock().clone().filter(|accepting| !accepting.is_cancelled());
@@ -31,8 +32,9 @@ impl Sessions {
             // Delay the detach until pending QoS 2 messages are proposed. Some subscribers already have them, so the
             // inbox must record them before the client can resend them.
             Some(accepting) => {
-                let (detaching, session, proposed) =
-                    (self.detaching.clone(), session.clone(), CancellationToken::new());
+                let detaching = self.detaching.clone();
+                let session = session.clone();
+                let proposed = CancellationToken::new();
                 detaching.lock().insert(session.client_id.clone(), proposed.clone());
                 // The guard cancels the token even if this task is dropped when the listener's thread stops, so the
                 // client's next CONNECT never waits forever.

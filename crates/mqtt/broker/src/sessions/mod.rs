@@ -132,7 +132,8 @@ impl Sessions {
         if session.has_inbox() {
             return drop(self.detach_from_inbox(session, true));
         }
-        let (loss, queued) = (session.loss_from_memory(LossReason::SessionDeleted), session.outstanding().messages);
+        let loss = session.loss_from_memory(LossReason::SessionDeleted);
+        let queued = session.outstanding().messages;
         let orphans = session.end();
         self.metrics.record_loss(loss, queued.saturating_sub(orphans.len()));
         let subscriptions = self.unregister(session);

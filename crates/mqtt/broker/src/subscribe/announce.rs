@@ -76,7 +76,8 @@ impl SubscribeHandler {
         let announced = self.subscriptions.announce_filters(&connection.session, granted);
         let Some(propagated) = both(written, announced) else { return SubscribeProgress::Now(results) };
 
-        let (this, connection) = (self.clone(), connection.clone());
+        let this = self.clone();
+        let connection = connection.clone();
         let filters: Vec<String> = requests.iter().map(|request| request.subscription.filter.clone()).collect();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
             match this.inboxes.limit_change(propagated).await {

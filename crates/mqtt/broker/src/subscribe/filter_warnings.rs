@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn each_advice_is_logged_once_per_interval() {
-        let (warnings, now) = (FilterWarnings::default(), Instant::now());
+        let warnings = FilterWarnings::default();
+        let now = Instant::now();
         let calls = [("a", now), ("a", now), ("b", now), ("a", now + WARNING_INTERVAL)];
         assert_eq!(calls.map(|(advice, at)| warnings.is_due(advice, at)), [true, false, true, true]);
     }

@@ -35,7 +35,8 @@ impl SubscribeHandler {
         }
 
         // Every request must be identical to a subscription of the session.
-        let (mut repeated, mut copied_filters) = (Vec::new(), Vec::new());
+        let mut repeated = Vec::new();
+        let mut copied_filters = Vec::new();
         for request in requests {
             let subscription = &request.subscription;
             if request.refusal.is_some() || !self.subscriptions.has_identical(session, subscription) {
@@ -53,7 +54,8 @@ impl SubscribeHandler {
         session.pause_reading();
         let filters = requests.iter().map(|request| request.subscription.filter.as_str());
         let announced = OptionFuture::from(self.subscriptions.announce_filters(session, filters));
-        let (this, session) = (self.clone(), session.clone());
+        let this = self.clone();
+        let session = session.clone();
 
         let check = async move {
             let Some(link) = session.inbox.as_deref() else { return false };
@@ -96,7 +98,8 @@ impl SubscribeHandler {
         // The previous change has not reached every node if its SUBSCRIBE failed or its connection closed. An empty
         // write waits until all nodes know the group's current routes.
         let routes_known = self.inboxes.subscribe(link, Vec::new());
-        let (this, group) = (self.clone(), link.group.id);
+        let this = self.clone();
+        let group = link.group.id;
         Some(Box::pin(async move {
             matches!(this.inboxes.limit_change(routes_known).await, Ok(true))
                 && this.inboxes.limit_change(this.flusher().flush_inbox(group)).await.is_ok()

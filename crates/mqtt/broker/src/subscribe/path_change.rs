@@ -67,7 +67,9 @@ impl SubscribeHandler {
         }
 
         let filters: Vec<String> = changes.into_iter().map(|(filter, _)| filter.to_owned()).collect();
-        let (this, session, group) = (self.clone(), session.clone(), link.group.id);
+        let this = self.clone();
+        let session = session.clone();
+        let group = link.group.id;
         Some(Box::pin(async move {
             // During the change a message may arrive on both paths. Every node tags the matching messages with an id,
             // and the session drops the second copy.
@@ -93,7 +95,8 @@ impl SubscribeHandler {
         mut subscriptions: Vec<Subscription>,
         paths: PathChange,
     ) -> RoutePropagation {
-        let (this, session) = (self.clone(), connection.session.clone());
+        let this = self.clone();
+        let session = connection.session.clone();
         let switch = async move {
             let link = session.inbox.as_deref()?;
             if paths.out_of_inbox {
@@ -157,7 +160,9 @@ impl SubscribeHandler {
         // Messages in flight to the inbox must arrive before the subscription is removed there. The guard signals
         // when the removal is proposed.
         let proposed = link.unsubscribe_proposed.lock().insert(CancellationToken::new()).clone().drop_guard();
-        let (this, session, connection) = (self.clone(), connection.session.clone(), connection.clone());
+        let this = self.clone();
+        let session = connection.session.clone();
+        let connection = connection.clone();
         self.session_tasks.spawn(async move {
             let Some(link) = &session.inbox else { return };
             if this.inboxes.limit_change(this.flusher().flush_inbox(link.group.id)).await.is_err() {

@@ -125,7 +125,9 @@ impl Subscriptions {
         let filters = matching_filters(&inner, &message.topic);
 
         // Collect the non-shared subscriptions. Those with a condition are decided below.
-        let (mut sessions, mut conditional, mut matched) = (MatchedSessions::new(), Vec::new(), false);
+        let mut sessions = MatchedSessions::new();
+        let mut conditional = Vec::new();
+        let mut matched = false;
         if recipients.plain {
             inner.table.for_each_subscriber(&filters.plain, |subscriber, options| {
                 let is_own_message = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
@@ -144,7 +146,8 @@ impl Subscriptions {
 
         // Collect the shared subscriptions. Those that `recipients` names have passed their conditions on the
         // publisher's node.
-        let (mut groups, mut conditional_groups) = (SmallVec::<[u64; 4]>::new(), Vec::new());
+        let mut groups = SmallVec::<[u64; 4]>::new();
+        let mut conditional_groups = Vec::new();
         if !recipients.groups.is_empty() || recipients.except.is_some() {
             inner.shared.for_each_subscriber(&filters.shared, |group, ()| {
                 let Some(name) = inner.groups.name(*group).filter(|name| recipients.includes_group(name)) else {
@@ -196,7 +199,8 @@ impl Subscriptions {
 
     /// Returns the sessions with a matching filter, including all members of shared subscriptions. Ignores conditions.
     pub(crate) fn possible_recipients(&self, topic: &str) -> Vec<Arc<ClientSession>> {
-        let (inner, mut sessions) = (self.inner.read(), Vec::new());
+        let inner = self.inner.read();
+        let mut sessions = Vec::new();
         inner.table.for_each_match(topic, |subscriber, _| sessions.push(subscriber.0.clone()));
         inner.shared.for_each_match(topic, |group, ()| {
             if let Some(name) = inner.groups.name(*group) {
@@ -218,7 +222,8 @@ impl Subscriptions {
         max: usize,
         test: impl Fn(&Arc<ClientSession>) -> bool,
     ) -> BTreeSet<Arc<str>> {
-        let (inner, found) = (self.inner.read(), RefCell::new(BTreeSet::<Arc<str>>::new()));
+        let inner = self.inner.read();
+        let found = RefCell::new(BTreeSet::<Arc<str>>::new());
         inner.shared.any_overlapping(filters, |group| {
             let mut found = found.borrow_mut();
             found.extend(inner.groups.name(*group).filter(|name| inner.groups.sessions_of(name).any(&test)).cloned());
@@ -238,7 +243,8 @@ impl Subscriptions {
         if !self.has_shared_conditions.load(Ordering::SeqCst) {
             return;
         }
-        let (inner, mut conditions) = (self.inner.read(), Vec::new());
+        let inner = self.inner.read();
+        let mut conditions = Vec::new();
         let filters = matching_filters(&inner, topic);
         inner.shared.for_each_subscriber(&filters.shared, |group, ()| {
             conditions.extend(inner.groups.condition(*group).cloned())
@@ -251,7 +257,8 @@ impl Subscriptions {
 
     /// Returns the members that have an inbox, of all shared subscriptions that match the topic.
     pub(crate) fn members_with_inbox(&self, topic: &str) -> Vec<Arc<ClientSession>> {
-        let (inner, mut members) = (self.inner.read(), Vec::new());
+        let inner = self.inner.read();
+        let mut members = Vec::new();
         inner.shared.for_each_match(topic, |group, ()| {
             if let Some(name) = inner.groups.name(*group) {
                 members.extend(inner.groups.sessions_of(name).filter(|member| member.has_inbox()).cloned());

@@ -154,7 +154,8 @@ impl Subscriptions {
     fn options_for(&self, subscription: &Subscription) -> SubscriptionOptions {
         let Subscription { qos, no_local, retain_as_published, subscription_id, .. } = *subscription;
         let condition = subscription.condition.as_deref().map(|text| self.compile(text));
-        let (inbox_switch, broadcast_reason) = (InboxSwitch::NotPending, Some(BroadcastReason::Disabled));
+        let inbox_switch = InboxSwitch::NotPending;
+        let broadcast_reason = Some(BroadcastReason::Disabled);
         SubscriptionOptions {
             qos,
             no_local,
@@ -329,7 +330,8 @@ impl Subscriptions {
         max: SubscriptionLimits,
     ) -> Result<AddedSubscription, AddSubscriptionError> {
         let session = &connection.session;
-        let (filter, options) = (subscription.filter.as_str(), self.options_for(subscription));
+        let filter = subscription.filter.as_str();
+        let options = self.options_for(subscription);
         let mut inner = self.inner.write();
         // Check under the table lock, so that a session that ends concurrently leaves no subscription behind.
         if !session.is_attached_to(connection.number) {

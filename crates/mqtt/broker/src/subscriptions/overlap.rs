@@ -11,7 +11,8 @@ const COMPARED_FILTERS_MAX: usize = 64;
 
 /// Returns false if no topic matches both filters.
 pub(crate) fn may_overlap(one: &str, other: &str) -> bool {
-    let (mut one, mut other) = (one.split('/'), other.split('/'));
+    let mut one = one.split('/');
+    let mut other = other.split('/');
     loop {
         match (one.next(), other.next()) {
             (Some("#"), _) | (_, Some("#")) | (None, None) => return true,

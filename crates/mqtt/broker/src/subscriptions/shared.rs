@@ -164,7 +164,9 @@ impl SharedGroups {
     /// whether those members are offline, and the number of members that read from an inbox, which are counted
     /// separately.
     pub(crate) fn member_counts(&self, whole: &str) -> (u32, bool, u32) {
-        let (mut held, mut away, mut with_inbox) = (0, 0, 0);
+        let mut held = 0;
+        let mut away = 0;
+        let mut with_inbox = 0;
         let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
         for (member, options) in group.iter().flat_map(|group| &group.members) {
             match member.is_connected() {

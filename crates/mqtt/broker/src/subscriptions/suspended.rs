@@ -73,7 +73,8 @@ impl Subscriptions {
         if !session.is_attached_to(connection) {
             return Vec::new();
         }
-        let (mut change, mut suspended) = (SuspensionChange::default(), Vec::new());
+        let mut change = SuspensionChange::default();
+        let mut suspended = Vec::new();
         for (one, resumes) in outdated {
             let filter = one.filter.as_str();
             let options = if resumes { inner.suspended.get(session, filter) } else { inner.options(session, filter) };
@@ -113,7 +114,8 @@ impl Subscriptions {
         subscription: &Subscription,
         max: SubscriptionLimits,
     ) -> bool {
-        let (session, options) = (&connection.session, self.options_for(subscription));
+        let session = &connection.session;
+        let options = self.options_for(subscription);
         let mut inner = self.inner.write();
         let is_added = session.is_attached_to(connection.number)
             && inner.options(session, &subscription.filter).is_none()

@@ -31,7 +31,8 @@ impl<const N: usize> LoadAverages<N> {
                 *average = rate + (*average - rate) * (-seconds / window_s).exp();
             }
         }
-        (self.sampled_at, self.totals) = (now, totals);
+        self.sampled_at = now;
+        self.totals = totals;
     }
 
     /// Returns the topic and the payload of each average, given the names of the counters.

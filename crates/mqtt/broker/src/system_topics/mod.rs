@@ -114,7 +114,8 @@ impl SystemTopics {
             .map(|total| total.load(Ordering::Relaxed));
         let bytes_in = self.sockets.traffic.totals(|counters| &counters.received);
         let bytes_out = self.sockets.traffic.totals(|counters| &counters.sent);
-        let (online, offline) = (self.sessions.online_count() as u64, self.sessions.offline_count() as u64);
+        let online = self.sessions.online_count() as u64;
+        let offline = self.sessions.offline_count() as u64;
         let retained = self.retained.as_ref().map_or(0, |store| store.count_in_led_partitions());
         let stored = retained + self.inboxes.queued_message_count() as u64;
         let numbers = [

@@ -40,7 +40,8 @@ impl Wills {
             for (mut state, session) in waiting {
                 while let Some(next) = session.unordered_qos_0(Some(state)) {
                     tokio::time::sleep(delay).await;
-                    (state, delay) = (next, (delay * 2).min(ORDER_CHECK_INTERVAL_MAX));
+                    state = next;
+                    delay = (delay * 2).min(ORDER_CHECK_INTERVAL_MAX);
                 }
             }
             drop(in_flight);

@@ -152,7 +152,8 @@ impl WillFailover {
         // A follower that is not ready may be reading wills whose clients are back online.
         let may_keep = *self.stopped.lock() != serving && (term.is_some() || *self.ready.lock() == serving);
         let Some(incarnation) = serving.filter(|_| may_keep) else { return !self.live_replicas(partition).is_empty() };
-        let (replica, position) = (self.replica(partition), entry.position);
+        let replica = self.replica(partition);
+        let position = entry.position;
         let will = QueuedWill { position, incarnation, in_flight: replica.in_flight.begin(&entry.client_id), dispatch };
         let (taken, had_task) = {
             let mut state = replica.state.lock();

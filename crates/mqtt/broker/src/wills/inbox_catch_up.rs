@@ -70,7 +70,8 @@ impl InboxCatchUp {
     pub(super) async fn wait(&self, group: InboxGroup, filters: &[String]) {
         let Some(log) = self.inboxes.log() else { return };
         let lookups = Arc::clone(self.lookups.lock().entry(group).or_default());
-        let (Lookups { rounds, empty_in }, generation) = (&*lookups, self.generation.load(Ordering::SeqCst));
+        let Lookups { rounds, empty_in } = &*lookups;
+        let generation = self.generation.load(Ordering::SeqCst);
         if empty_in.load(Ordering::SeqCst) == generation {
             return;
         }

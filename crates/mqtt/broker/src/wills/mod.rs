@@ -120,9 +120,11 @@ impl Wills {
         retained: &Arc<Retained>,
         publisher: &Arc<Publisher>,
     ) -> Arc<Self> {
-        let (store, scale_out) = (&resources.store, &resources.scale_out);
+        let store = &resources.store;
+        let scale_out = &resources.scale_out;
         let progress = Arc::new(WillProgress::new(resources.peer_client.clone(), store.clone()));
-        let (in_flight, catch_up) = (InFlightWills::default(), Arc::new(FeedCatchUp::new(resources, progress.clone())));
+        let in_flight = InFlightWills::default();
+        let catch_up = Arc::new(FeedCatchUp::new(resources, progress.clone()));
         Arc::new(Wills {
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
@@ -209,11 +211,14 @@ impl Wills {
         term: Option<u64>,
         has_appended: bool,
     ) {
-        let (client_id, id) = (&entry.client_id, self.id_of(partition, entry));
+        let client_id = &entry.client_id;
+        let id = self.id_of(partition, entry);
         let needs_one_sender =
             || target_client(&message.topic).is_some() || self.may_match_shared(client_id, &message.topic);
         let is_kept = message.qos > QoS::AtMostOnce && needs_one_sender() && {
-            let (this, owner, will) = (self.clone(), client_id.clone(), message.clone());
+            let this = self.clone();
+            let owner = client_id.clone();
+            let will = message.clone();
             let dispatch = move |guard: DispatchGuard| this.dispatch_shared(owner, will, id, guard);
             self.failover.push((partition, entry), term, counted_bytes(message) as usize, Box::new(dispatch))
         };
@@ -273,7 +278,9 @@ impl Wills {
 
     fn deliver_to(self: &Arc<Self>, client_id: &ClientId, message: &Arc<Message>, id: u64, scope: WillScope) {
         if let Some(target) = target_client(&message.topic).filter(|_| !matches!(scope, WillScope::NonShared)) {
-            let (sender, target, will) = (self.publisher.point_to_point.clone(), target.to_owned(), message.clone());
+            let sender = self.publisher.point_to_point.clone();
+            let target = target.to_owned();
+            let will = message.clone();
             let guards = (self.in_flight.begin(client_id), scope.clone());
             self.publish_tasks.spawn(async move {
                 sender.send_will(&target, &will, id).await;
@@ -287,7 +294,9 @@ impl Wills {
             return;
         }
         // This is bounded by the number of connections, because each has one will.
-        let (this, owner, will) = (self.clone(), client_id.clone(), message.clone());
+        let this = self.clone();
+        let owner = client_id.clone();
+        let will = message.clone();
         let in_flight = self.in_flight.begin(client_id);
         unrouted.push(Some(client_id.clone()), (counted_bytes(message) as usize, HashSet::new()), async move {
             this.evaluator.run(&will, Some(&owner), |fields| this.try_deliver(&owner, fields, id, &scope)).await;
@@ -298,7 +307,8 @@ impl Wills {
     /// Returns `None`, without having delivered the will, if conditions must be evaluated first.
     fn try_deliver(&self, client_id: &ClientId, fields: &MessageFields<'_>, id: u64, scope: &WillScope) -> Option<()> {
         let client_hash = hash_of_client(client_id.as_str());
-        let (message, mut slow) = (fields.message(), Backpressure::default());
+        let message = fields.message();
+        let mut slow = Backpressure::default();
         if matches!(scope, WillScope::NonShared) {
             let part = NodeDelivery { id, publisher: Some(client_id.clone()), ..NodeDelivery::plain() };
             self.delivery.deliver(message, fields, None, &part, &mut slow);

@@ -60,7 +60,8 @@ impl Wills {
     }
 
     fn encode_owner(&self, message: &Message, client_id: &ClientId, account: &Account, source: IpAddr) -> Vec<u8> {
-        let (mut account, mut is_revoked) = (account.clone(), false);
+        let mut account = account.clone();
+        let mut is_revoked = false;
         // Only a refresh changes the rules in a client's credentials, so store their decision on this will, not the
         // rules themselves.
         if let Some(falls_through) = account.own_rules.as_deref().map(CredentialRules::falls_through) {
@@ -76,7 +77,8 @@ impl Wills {
                 let is_allowed = decision.allowed
                     || Modifiers::of(&account, client_id, source)
                         .is_some_and(|modifiers| modifiers.can_produce(message));
-                (account.superuser, is_revoked) = (is_allowed, !is_allowed);
+                account.superuser = is_allowed;
+                is_revoked = !is_allowed;
             }
             // An empty list keeps the default policy from allowing the will.
             let default_applies = falls_through && target_client(&message.topic).is_none();

@@ -122,7 +122,8 @@ impl WillProgress {
             loop {
                 sleep(FLUSH_TIMEOUT).await;
                 let _permit = self.single_requests.acquire().await;
-                let (client_id, topic) = (client_id.clone(), topic.to_owned());
+                let client_id = client_id.clone();
+                let topic = topic.to_owned();
                 if self.request_flush(only, PeerRequest::FlushWill { partition, through, client_id, topic }).await {
                     break;
                 }

@@ -316,7 +316,8 @@ impl Wills {
     async fn wait_until_published(&self, wills: &PreviousWills) {
         let Some(reported) = &wills.reported else { return self.wait_for_wills_in_feed(wills).await };
 
-        let (client_id, history) = (&wills.client_id, &reported.history);
+        let client_id = &wills.client_id;
+        let history = &reported.history;
         let waits: Vec<_> =
             history.wills.iter().map(|will| self.wait_for_reported(client_id, reported, will)).collect();
         join_all(waits).await;
@@ -334,7 +335,8 @@ impl Wills {
 
     /// Waits until one will that the claim has listed has reached its subscribers on all nodes and in all inboxes.
     async fn wait_for_reported(&self, client_id: &ClientId, reported: &ReportedWills, will: &PreviousWill) {
-        let (partition, position) = (reported.partition, will.position);
+        let partition = reported.partition;
+        let position = will.position;
         let nodes = self.nodes_to_flush(client_id, partition, will);
         let on_peers = self.progress.wait_for_nodes(&nodes, (partition, position), client_id, &will.topic);
         tokio::join!(self.progress.wait_for_local(partition, position), on_peers);

@@ -97,7 +97,8 @@ impl<W> StandbyQueue<W> {
     pub(super) fn abandon(&mut self) {
         self.waiting.clear();
         self.requested.clear();
-        (self.bytes, self.confirmed_term) = (0, None);
+        self.bytes = 0;
+        self.confirmed_term = None;
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -120,7 +121,8 @@ impl<W> StandbyQueue<W> {
         let oldest = self.waiting.iter().take(BATCH_MAX);
         let due = oldest.take_while(|(_, one)| term.is_some() || one.read_at + FOLLOWER_DELAY <= now);
         self.requested = due.map(|(position, _)| *position).collect();
-        let (wanted, done) = (self.requested.clone(), std::mem::take(&mut self.unreported));
+        let wanted = self.requested.clone();
+        let done = std::mem::take(&mut self.unreported);
         let request = StandbyRequest { from: self.me, term, wanted, done };
         self.observe(&request);
         (!request.wanted.is_empty() || !request.done.is_empty()).then_some(request)
@@ -218,7 +220,8 @@ mod tests {
 
     /// Returns the leader of term 1 and a follower, after one will.
     fn replicas() -> (Queue, Queue) {
-        let (mut leader, mut follower) = (Queue::new(NodeId(1)), Queue::new(NodeId(2)));
+        let mut leader = Queue::new(NodeId(1));
+        let mut follower = Queue::new(NodeId(2));
         assert_eq!((read(&mut leader, 1, Some(1)), read(&mut follower, 1, None)), (None, None));
         assert_eq!(round(&mut leader, Some(1), &mut follower), [1]);
         leader.finish(at(1), true);

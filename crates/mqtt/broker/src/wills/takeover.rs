@@ -102,7 +102,9 @@ impl Wills {
             return;
         }
         let is_kept = entry.transition.will().is_some_and(|will| will.message.qos > QoS::AtMostOnce);
-        let (this, client_id, epoch) = (Arc::clone(self), entry.client_id.clone(), entry.epoch);
+        let this = Arc::clone(self);
+        let client_id = entry.client_id.clone();
+        let epoch = entry.epoch;
         let id = self.id_of(partition, entry);
         let in_flight = self.in_flight.begin(&client_id);
         self.publish_tasks.spawn(async move {

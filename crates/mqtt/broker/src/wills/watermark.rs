@@ -51,7 +51,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_waiter_for_a_later_position_does_not_delay_an_earlier_one() {
-        let (watermark, delay) = (Watermark::default(), Duration::from_secs(1));
+        let watermark = Watermark::default();
+        let delay = Duration::from_secs(1);
         let at = |index| FeedPosition::end_of_entry(LogIndex(index));
         let request = || async {
             sleep(delay).await;

@@ -74,7 +74,8 @@ struct Nodes {
 
 impl Nodes {
     async fn start() -> Self {
-        let (outward, back) = (Link::new(1), Link::new(2));
+        let outward = Link::new(1);
+        let back = Link::new(2);
         let extensions = |link: &Arc<Link>| Extensions { session_links: Some(link.clone()), ..Extensions::default() };
         let store = FakeStore::with_clients_on(NodeId(2));
         let caller = World::build(BrokerConfig::default(), store, extensions(&outward));
@@ -139,7 +140,8 @@ impl Nodes {
 }
 
 fn correlated(topic: &str, data: &[u8]) -> Arc<Message> {
-    let (response_topic, correlation_data) = (Some("reply".to_owned()), Some(data.to_vec()));
+    let response_topic = Some("reply".to_owned());
+    let correlation_data = Some(data.to_vec());
     let properties = MessageProperties { response_topic, correlation_data, ..MessageProperties::default() };
     Arc::new(Message { properties, ..(*message(topic)).clone() })
 }
@@ -301,7 +303,8 @@ fn reply_with(payload: &str) -> Arc<Message> {
 #[tokio::test(start_paused = true)]
 async fn calls_without_an_id_take_turns_and_subscribers_get_their_replies() {
     let nodes = Nodes::start().await;
-    let (device, backend) = (nodes.device.connection(), nodes.owner.connect("backend").await);
+    let device = nodes.device.connection();
+    let backend = nodes.owner.connect("backend").await;
     nodes.owner.subscribe(&backend, "reply");
     let first_reply = reply_with("first");
     let (first, (second, ())) = tokio::join!(nodes.call_without_id(1, "reply", TIMEOUT), async {
@@ -342,7 +345,8 @@ async fn a_call_without_an_id_waits_a_limited_time_for_the_late_reply_to_the_pre
 #[tokio::test(start_paused = true)]
 async fn a_queued_call_without_an_id_is_sent_when_the_wait_for_a_late_reply_ends() {
     let nodes = Nodes::start().await;
-    let (device, start) = (nodes.device.connection(), tokio::time::Instant::now());
+    let device = nodes.device.connection();
+    let start = tokio::time::Instant::now();
     let (_, (second, ())) = tokio::join!(nodes.call_without_id(1, "reply", Duration::from_secs(1)), async {
         arrived(device, 1).await;
         tokio::join!(nodes.call_without_id(2, "reply", TIMEOUT), async {

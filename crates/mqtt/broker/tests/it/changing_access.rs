@@ -13,7 +13,8 @@ fn forbid(world: &World, topic: &str) {
 #[tokio::test]
 async fn a_denied_subscription_is_suspended_until_it_is_allowed_again() {
     let world = World::default();
-    let (reader, writer) = (world.connect("r").await, world.connect("w").await);
+    let reader = world.connect("r").await;
+    let writer = world.connect("w").await;
     for filter in ["t", "u", "$share/g/t"] {
         world.subscribe_at(&reader, filter, QoS::AtLeastOnce);
     }
@@ -53,7 +54,8 @@ async fn a_client_that_loses_connect_permission_is_disconnected() {
 #[tokio::test]
 async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
     let world = World::default();
-    let (held, writer) = (world.connect("a").await, world.connect("w").await);
+    let held = world.connect("a").await;
+    let writer = world.connect("w").await;
     world.subscribe_at(&held, "t", QoS::AtLeastOnce);
     *world.admission.deleted.lock().unwrap() = Some("user0".to_owned());
     world.broker.access.recheck_all().await;

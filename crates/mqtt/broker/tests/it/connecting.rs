@@ -193,7 +193,8 @@ async fn connects_of_one_id_queue_up_and_each_takes_over_from_the_one_before() {
     assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending() && poll(&mut other).is_pending());
     assert_eq!(world.store.asked(), 2, "one claim of a, one of b; the second of a waits its turn");
     world.store.answer();
-    let (first, _other) = (first.await.unwrap(), other.await.unwrap());
+    let first = first.await.unwrap();
+    let _other = other.await.unwrap();
     assert_eq!(next(first.connection()), None);
     let second = second.await.unwrap();
     assert_eq!(next(first.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
@@ -225,7 +226,8 @@ async fn b_069_the_queue_of_one_id_is_bounded() {
 async fn total_in_flight_connects_are_limited() {
     let world = World::new(BrokerConfig { connects_waiting: 2, ..BrokerConfig::default() });
     world.store.hold();
-    let (mut a, mut b) = (world.connecting("a"), world.connecting("b"));
+    let mut a = world.connecting("a");
+    let mut b = world.connecting("b");
     assert!(poll(&mut a).is_pending() && poll(&mut b).is_pending());
     assert_eq!(world.refused("c").await, ConnectRefusal::Busy);
     drop(b);

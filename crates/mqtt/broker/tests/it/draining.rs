@@ -44,7 +44,8 @@ async fn a_drain_continues_as_clients_reconnect_and_keeps_the_rest_if_cancelled(
 async fn a_drain_ends_in_time_if_no_client_reconnects() {
     for (count, limit_s, expected_s) in [(9, 180, 0), (400, 180, 10), (400, 4, 4)] {
         let world = World::default();
-        let (clients, start) = (clients(&world, count).await, Instant::now());
+        let clients = clients(&world, count).await;
+        let start = Instant::now();
         world.broker.drainer.begin(CloseReason::Shutdown, None).move_clients(|| Duration::from_secs(limit_s)).await;
         assert_eq!((closing(&clients), start.elapsed().as_secs()), (count, expected_s));
     }
@@ -53,7 +54,8 @@ async fn a_drain_ends_in_time_if_no_client_reconnects() {
 #[tokio::test(start_paused = true)]
 async fn a_rebalance_closes_the_newest_connections_before_its_cutoff() {
     let world = World::default();
-    let (clients, shedder) = (clients(&world, 5).await, &world.broker.shedder);
+    let clients = clients(&world, 5).await;
+    let shedder = &world.broker.shedder;
     let cutoff = shedder.cutoff();
     let late = world.connect("late").await;
     shedder.shed(2, cutoff, false, None).await;

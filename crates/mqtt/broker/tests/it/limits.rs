@@ -33,7 +33,8 @@ fn a_client_over_its_publish_quota_does_not_affect_others() {
     let config = BrokerConfig { client_messages_per_second: 2, ..BrokerConfig::default() };
     let metrics = metrics_after(config, async |world| {
         world.lease.is_frozen.store(true, Ordering::SeqCst);
-        let (a, b) = (world.connect("a").await, world.connect("b").await);
+        let a = world.connect("a").await;
+        let b = world.connect("b").await;
         let over = PublishOutcome::OverQuota { retry_after_ms: 500 };
         let passed = PublishOutcome::Accepted { matched: false };
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
@@ -125,7 +126,8 @@ fn limits_hit_in_the_connection_state_machine_are_counted_by_name() {
 fn the_connection_limit_rejects_new_clients_but_allows_takeovers() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         world.broker.limits.set_shares(2, usize::MAX);
-        let (a, _b) = (world.connect("a").await, world.connect("b").await);
+        let a = world.connect("a").await;
+        let _b = world.connect("b").await;
         let refusal = world.refused("c").await;
         assert_eq!(refusal, ConnectRefusal::TooManyConnections);
         assert_eq!(refusal.reason_code(), Some(ReasonCode::QuotaExceeded));
@@ -149,7 +151,8 @@ fn concurrent_connects_do_not_exceed_the_connection_limit() {
         let mut all: Vec<_> = ["a", "b", "c"].map(|client| world.connecting(client)).into();
         assert!(all.iter_mut().all(|one| poll(one).is_pending()), "there is room as far as each can tell");
         world.store.answer();
-        let (mut held, mut refused) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut refused = Vec::new();
         for one in all {
             match one.await {
                 Ok(one) => held.push(one),
@@ -168,7 +171,8 @@ fn concurrent_connects_do_not_exceed_the_connection_limit() {
 fn the_node_subscription_limit_returns_0x97_to_every_caller() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         world.broker.limits.set_shares(usize::MAX, 2);
-        let (a, b) = (world.connect("a").await, world.connect("b").await);
+        let a = world.connect("a").await;
+        let b = world.connect("b").await;
         world.subscribe(&a, "t");
         world.subscribe(&b, "$share/g/t");
         world.subscribe(&b, "$share/g/t");

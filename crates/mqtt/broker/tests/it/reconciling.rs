@@ -67,7 +67,8 @@ async fn the_claim_of_an_in_flight_connect_is_not_orphaned() {
 #[tokio::test]
 async fn a_partial_pass_leaves_other_sockets_alone_and_reports_its_mismatches_for_the_next() {
     let world = world();
-    let (_checked, other) = (world.connect("a").await, world.connect("b").await);
+    let _checked = world.connect("a").await;
+    let other = world.connect("b").await;
     let reconciler = &world.broker.reconciler;
     assert_eq!(reconciler.reconcile(vec![id("a")], vec![(id("ghost"), Epoch(7))]).mismatched, 2);
     let unsettled = Vec::from_iter(reconciler.unsettled());

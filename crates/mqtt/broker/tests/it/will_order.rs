@@ -28,9 +28,12 @@ const FEED_OUTAGE: Duration = Duration::from_millis(1500);
 
 #[tokio::test]
 async fn a_takeover_waits_for_a_feed_whose_node_hangs() {
-    let (world, owner) = (World::default(), Owner { node: NodeId(2), incarnation: Incarnation(1) });
+    let world = World::default();
+    let owner = Owner { node: NodeId(2), incarnation: Incarnation(1) };
     let deliver_claim = |epoch| {
-        let (position, at, transition) = (FeedPosition::default(), ClusterTime(0), Transition::Connected);
+        let position = FeedPosition::default();
+        let at = ClusterTime(0);
+        let transition = Transition::Connected;
         let entry = FeedEntry { position, at, client_id: id("c"), epoch, owner, transition, facts: None };
         world.broker.claims.record_passed(PartitionId(0), entry.epoch);
     };
@@ -47,9 +50,11 @@ async fn a_takeover_waits_for_a_feed_whose_node_hangs() {
 #[tokio::test]
 async fn a_reconnect_waits_until_the_other_nodes_have_delivered_the_will() {
     let pair = Pair::connected();
-    let (partition, position) = (PartitionId(0), FeedPosition { index: LogIndex(5), ordinal: 1 });
+    let partition = PartitionId(0);
+    let position = FeedPosition { index: LogIndex(5), ordinal: 1 };
     let owner = Owner { node: NodeId(2), incarnation: Incarnation(1) };
-    let (at, transition) = (ClusterTime(0), Transition::Connected);
+    let at = ClusterTime(0);
+    let transition = Transition::Connected;
     let entry = FeedEntry { position, at, client_id: id("plug"), epoch: Epoch(1), owner, transition, facts: None };
     pair.new.broker.wills.record_due(partition, &entry, &message_at("offline", QoS::AtLeastOnce));
     // A will that is the last entry read may still be held back.
@@ -63,7 +68,8 @@ async fn a_reconnect_waits_until_the_other_nodes_have_delivered_the_will() {
 const POSITION: FeedPosition = FeedPosition { index: LogIndex(5), ordinal: 1 };
 
 fn entry(epoch: u64) -> FeedEntry {
-    let (owner, transition) = (Owner { node: NodeId(2), incarnation: Incarnation(1) }, Transition::Connected);
+    let owner = Owner { node: NodeId(2), incarnation: Incarnation(1) };
+    let transition = Transition::Connected;
     FeedEntry {
         position: POSITION,
         at: ClusterTime(0),
@@ -134,7 +140,8 @@ async fn a_reconnect_waits_for_an_overloaded_node_but_not_for_a_starting_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_qos_0_message_does_not_overtake_a_will_in_a_shared_members_inbox() {
-    let (log, filter) = (Arc::new(FakeInboxes::default()), "$share/g/+");
+    let log = Arc::new(FakeInboxes::default());
+    let filter = "$share/g/+";
     let (world, _tasks) = node_with(BrokerConfig::default(), &log).await;
     let member = world.connect_for("member", false, 60).await;
     subscribe_in_inbox(&world, &member, filter).await;

@@ -84,7 +84,8 @@ async fn subscriptions_are_listed_added_and_removed_on_the_local_node() {
 
 #[tokio::test]
 async fn subscriptions_are_listed_added_and_removed_on_a_remote_node() {
-    let (there, elsewhere) = (World::default(), World::default());
+    let there = World::default();
+    let elsewhere = World::default();
     let held = there.connect("c").await;
     there.subscribe(&held, "own");
     let world = asked(vec![Some(elsewhere.broker.clone()), Some(there.broker.clone())]);
@@ -114,7 +115,8 @@ async fn an_operator_cannot_add_a_subscription_denied_to_the_client() {
 
 #[tokio::test]
 async fn session_lookup_uses_the_latest_claim_and_reports_unresponsive_nodes() {
-    let (early, late) = (World::default(), World::default());
+    let early = World::default();
+    let late = World::default();
     let first = early.connect("c").await;
     early.subscribe(&first, "early");
     late.store.skip_epochs(50);
@@ -159,7 +161,8 @@ async fn a_kick_optionally_deletes_the_session() {
 
 #[tokio::test]
 async fn a_retried_kick_succeeds_once_the_client_is_offline() {
-    let (world, client) = (asked(Vec::new()), id("c"));
+    let world = asked(Vec::new());
+    let client = id("c");
     on_record(&world, Epoch(1));
     // This store answers every kick as it would a retry: there is no claim to end.
     let admin = ClientAdmin::new(&world.broker);

@@ -79,7 +79,8 @@ fn parse_correlation_data(text: &str) -> Result<ActionTemplate, RuleError> {
 fn parse_user_property(index: usize, pair: &UserProperty) -> Result<(ActionTemplate, ActionTemplate), RuleError> {
     let field = format!("actions.user_property[{index}]");
     check_max(&field, pair.key.len() + pair.value.len(), USER_PROPERTY_BYTES_MAX, "bytes")?;
-    let (key_field, value_field) = (format!("{field}.key"), format!("{field}.value"));
+    let key_field = format!("{field}.key");
+    let value_field = format!("{field}.value");
     if pair.key.is_empty() {
         return Err(RuleError::new(&key_field, "must not be empty"));
     }

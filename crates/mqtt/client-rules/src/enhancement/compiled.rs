@@ -71,7 +71,9 @@ impl EnhancementRules {
         let mut matching = self.rules.iter().filter(|rule| rule.matches(client, topic)).peekable();
         matching.peek()?;
         let mut renderer = Renderer::new(client, trace_id);
-        let (mut expiry_s, mut response_topic, mut correlation_data) = (None, None, None);
+        let mut expiry_s = None;
+        let mut response_topic = None;
+        let mut correlation_data = None;
         let mut added = AddedUserProperties::default();
         for CompiledRule { actions, .. } in matching {
             expiry_s = expiry_s.or(actions.expiry_s);

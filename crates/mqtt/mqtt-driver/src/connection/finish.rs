@@ -105,7 +105,8 @@ impl<T: Transport> Engine<T> {
 
         match self.transport.connection().cloned() {
             Some(connection) => {
-                let (pending_step, outcomes) = (self.pending_step.take(), std::mem::take(&mut self.pending_outcomes));
+                let pending_step = self.pending_step.take();
+                let outcomes = std::mem::take(&mut self.pending_outcomes);
                 let broker = self.broker.clone();
                 // Remove the socket from the count of open sockets before waiting.
                 drop(self);

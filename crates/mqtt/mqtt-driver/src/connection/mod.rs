@@ -133,7 +133,8 @@ impl<T: Transport> Engine<T> {
     /// Serves the connection until it ends. Futures that run only once are boxed to keep idle connections small,
     /// because a task is as large as the largest future that it awaits inline.
     pub async fn run(mut self) {
-        let (delivery, mut step) = (self.broker.delivery.clone(), Step::Wait);
+        let delivery = self.broker.delivery.clone();
+        let mut step = Step::Wait;
         loop {
             let event = match step {
                 // The connection has no claim before its CONNECT and its exchange of AUTH packets.
@@ -301,7 +302,8 @@ impl<T: Transport> Engine<T> {
 
         let transport = &self.transport;
         let rejection = RejectionReason::default();
-        let (closing, sockets) = (&mut self.closing, &self.broker.sockets);
+        let closing = &mut self.closing;
+        let sockets = &self.broker.sockets;
         let aborted = async move {
             closing.wait().await;
             if has_will && sockets.is_draining() {

@@ -27,7 +27,8 @@ impl PacketTracer<'_> {
         match packet {
             Packet::Connect(connect) => self.record(true, "CONNECT", &[], None, || connect_summary(connect)),
             Packet::Publish(publish) => {
-                let (message, alias) = (&publish.message, publish.topic_alias);
+                let message = &publish.message;
+                let alias = publish.topic_alias;
                 let aliased = alias.filter(|_| message.topic.is_empty()).and_then(|a| session.topic_of_alias(a));
                 let topic = aliased.unwrap_or(&message.topic);
                 self.record(true, "PUBLISH", &[topic], Some(&message.payload), || {
@@ -66,7 +67,8 @@ impl PacketTracer<'_> {
         match outgoing {
             Outgoing::ConnAck(connack) => self.record(false, "CONNACK", &[], None, || connack_summary(connack)),
             Outgoing::Publish(publish) => {
-                let (delivery, message) = (&publish.delivery, &publish.delivery.message);
+                let delivery = &publish.delivery;
+                let message = &publish.delivery.message;
                 let flags = (delivery.qos, delivery.retain, publish.dup);
                 self.record(false, "PUBLISH", &[&message.topic], Some(&message.payload), || {
                     publish_summary(publish.packet_id, flags, &message.topic, message)
@@ -155,7 +157,8 @@ fn connack_summary(connack: &ConnAck) -> String {
 fn publish_summary(id: Option<NonZeroU16>, flags: (QoS, bool, bool), topic: &str, message: &Message) -> String {
     let (qos, retain, dup) = flags;
     let id = id.map(|id| format!("id={id} ")).unwrap_or_default();
-    let (retain, dup) = (if retain { " retain" } else { "" }, if dup { " dup" } else { "" });
+    let retain = if retain { " retain" } else { "" };
+    let dup = if dup { " dup" } else { "" };
     format!("{id}qos={}{retain}{dup} topic={topic:?} bytes={}", qos as u8, message.payload.len())
 }
 

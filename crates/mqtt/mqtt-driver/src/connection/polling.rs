@@ -96,7 +96,8 @@ impl<T: Transport> Engine<T> {
             return BatchEnd::Next(Step::Freeze);
         }
 
-        let (mut sending, mut receiving) = (Budget::default(), Budget::default());
+        let mut sending = Budget::default();
+        let mut receiving = Budget::default();
         // The session is polled after a run of messages and acknowledgements, and not between them.
         let mut is_in_run = false;
         let mut has_received = false;

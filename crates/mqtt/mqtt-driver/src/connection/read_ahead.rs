@@ -294,7 +294,8 @@ impl<T: Transport> Engine<T> {
 
     /// Records that all received packets are processed.
     pub(super) fn end_read_ahead(&mut self) {
-        (self.behind_since, self.read_ahead) = (None, None);
+        self.behind_since = None;
+        self.read_ahead = None;
         self.session.set_reading_ahead(false);
     }
 }

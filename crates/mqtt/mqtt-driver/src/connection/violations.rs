@@ -21,7 +21,8 @@ pub(crate) fn describe_violation(
     }
     let is_open = transport.connection().is_some();
     let action = if is_open { RefusedAction::Packet } else { RefusedAction::Connect };
-    let (limits, problem) = (session.limits(), ending.reason_string);
+    let limits = session.limits();
+    let problem = ending.reason_string;
     let exceeded = |limit: ClientLimit, max: usize| format!("{problem} (limits.{} is {max})", limit.name());
     let (code, topic, why) = match exceeded_limit {
         Some(ClientLimit::PacketBytes) => {

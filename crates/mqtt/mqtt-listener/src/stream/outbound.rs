@@ -130,7 +130,8 @@ impl Outbound {
     /// Encodes one packet for the next [`Self::flush`].
     pub(crate) fn encode(&mut self, outgoing: &Outgoing, protocol: Protocol) -> Result<(), PacketTooLarge> {
         if let Outgoing::Publish(publish) = outgoing {
-            let (buffer, payload) = (self.batch.buffer(), &publish.delivery.message.payload);
+            let buffer = self.batch.buffer();
+            let payload = &publish.delivery.message.payload;
             let before = buffer.len();
             if !translate::publish::write_header(publish, protocol, self.wire.client_packet_bytes_max(), buffer) {
                 return Err(PacketTooLarge);

@@ -58,7 +58,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_restart_gives_a_running_wait_the_whole_limit_again() {
-        let (start, timeout) = (Instant::now(), ConnectTimeout::new(10_000, BootTime(0), BootTime(1_000)));
+        let start = Instant::now();
+        let timeout = ConnectTimeout::new(10_000, BootTime(0), BootTime(1_000));
         let handshake = async {
             sleep(Duration::from_secs(8)).await;
             timeout.restart(BootTime(9_000));

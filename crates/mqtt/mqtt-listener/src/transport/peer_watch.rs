@@ -41,9 +41,11 @@ impl PeerWatch {
 
         if let Some(quic) = self.gate.quic() {
             let stats = quic.stats();
-            let (received, sent) = (stats.udp_rx.datagrams, stats.frame_tx.stream + stats.frame_tx.ping);
+            let received = stats.udp_rx.datagrams;
+            let sent = stats.frame_tx.stream + stats.frame_tx.ping;
             if received != self.settled.0 || sent == self.settled.1 {
-                (self.settled, self.settled_at) = ((received, sent), now);
+                self.settled = (received, sent);
+                self.settled_at = now;
             }
             return quic.close_reason().is_some() || now.since(self.settled_at) >= self.timeout_ms;
         }

@@ -130,7 +130,9 @@ impl Decoder for RequestHead {
 fn parse(head: &str) -> Result<Upgrade, UpgradeError> {
     let mut lines = head.split("\r\n");
     let mut request = lines.next().unwrap_or_default().split(' ');
-    let (method, target, version) = (request.next(), request.next(), request.next());
+    let method = request.next();
+    let target = request.next();
+    let version = request.next();
     if version != Some("HTTP/1.1") || request.next().is_some() {
         return Err(UpgradeError::BadRequest);
     }

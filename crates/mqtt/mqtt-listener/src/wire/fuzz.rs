@@ -87,11 +87,13 @@ impl Terms {
 
     fn outcome(&self, bytes: &[u8], piece: usize) -> Result<Outcome, String> {
         let wire = self.wire();
-        let (mut outcome, mut src) = (Outcome { packets: Vec::new(), fault: None, left: 0 }, BytesMut::new());
+        let mut outcome = Outcome { packets: Vec::new(), fault: None, left: 0 };
+        let mut src = BytesMut::new();
         for piece in bytes.chunks(piece) {
             src.extend_from_slice(piece);
             loop {
-                let (before, spoken) = (src.clone(), wire.protocol());
+                let before = src.clone();
+                let spoken = wire.protocol();
                 match (self.decode)(&wire, &mut src) {
                     Ok(None) if src.len() == before.len() => break,
                     Ok(Some(packet)) if src.len() < before.len() => {
@@ -126,7 +128,8 @@ impl Terms {
         spoken: Option<Protocol>,
         wire: &WireCodec,
     ) -> Result<(), String> {
-        let (protocol, is_bridge) = (wire.protocol(), wire.is_bridge.get());
+        let protocol = wire.protocol();
+        let is_bridge = wire.is_bridge.get();
         let is_connect = matches!(packet, Packet::Connect(_));
         if is_connect && (spoken.is_some() || is_bridge || protocol == Some(Protocol::V31)) {
             return Ok(()); // not read at all, or dressed for the codec
@@ -164,7 +167,8 @@ fn fits(fault: DecodeFault, protocol: Option<Protocol>) -> Result<(), String> {
 
 /// What the codec makes of a packet that it has read.
 fn encoded(bytes: &[u8], protocol: Option<Protocol>) -> Option<Vec<u8>> {
-    let (mut src, mut out) = (BytesMut::copy_from_slice(bytes), BytePages::default());
+    let mut src = BytesMut::copy_from_slice(bytes);
+    let mut out = BytePages::default();
     if protocol == Some(Protocol::V31) {
         frame::clear_v31_dup_flag(&mut src);
     }

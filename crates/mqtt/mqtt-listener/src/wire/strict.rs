@@ -40,7 +40,8 @@ pub(crate) fn check(
 }
 
 fn check_packet(first: u8, body: &[u8], protocol: Protocol, names: NamePolicy) -> CheckResult<Option<usize>> {
-    let (kind, flags) = (first >> 4, first & 0x0F);
+    let kind = first >> 4;
+    let flags = first & 0x0F;
     let mut cursor = Cursor::new(body);
     if kind == PUBLISH {
         return check_publish(&mut cursor, flags, protocol, names);

@@ -48,7 +48,8 @@ fn the_version_is_detected_from_connect() {
 #[test]
 fn a_bridge_gets_no_echo_and_its_messages_are_marked() {
     for (connect, level_at, bit) in [(V31, 10, 0x80), (V311, 8, 0x80), (V311, 8, 0)] {
-        let (mut bytes, is_bridge) = (connect.to_vec(), bit != 0);
+        let mut bytes = connect.to_vec();
+        let is_bridge = bit != 0;
         bytes[level_at] |= bit;
         assert_eq!(as_connect(&bytes), as_connect(connect));
         let Ok(Some(Packet::Subscribe(subscribe))) = after(&bytes, b"\x82\x06\x00\x01\x00\x01t\x01") else {
@@ -336,7 +337,8 @@ fn control_characters_pass_unless_plain_names_are_asked_for() {
 #[test]
 fn mqtt_31_does_not_use_the_bits_that_later_versions_reserve() {
     let mut bytes = V31.to_vec();
-    (bytes[0], bytes[11]) = (0x14, 0x03);
+    bytes[0] = 0x14;
+    bytes[11] = 0x03;
     assert!(matches!(first(&bytes), Ok(Some(Packet::Connect(_)))));
     let mut bytes = V311.to_vec();
     bytes[0] = 0x14;

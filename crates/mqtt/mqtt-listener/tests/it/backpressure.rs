@@ -86,7 +86,8 @@ async fn acknowledgements_overtake_waiting_publishes_which_keep_their_order() {
 
 #[tokio::test]
 async fn a_commit_that_hangs_does_not_hide_a_close() {
-    let (retained, (_commit, committed)) = (Arc::new(FakeRetained::default()), oneshot::channel());
+    let retained = Arc::new(FakeRetained::default());
+    let (_commit, committed) = oneshot::channel();
     *retained.kept_late.lock().unwrap() = Some(committed);
     let world =
         World::extended(Limits::default(), Extensions { retained: Some(retained), ..Extensions::default() }).await;

@@ -153,7 +153,8 @@ async fn a_drain_tells_mqtt_5_clients_and_refuses_new_ones() {
 async fn listeners_close_and_open_again_at_the_same_address_while_connections_live() {
     let world = World::new().await;
     let mut raw = world.connect(&v5("a", 60)).await;
-    let (mqtt, ws) = (world.mqtt(), world.ws());
+    let mqtt = world.mqtt();
+    let ws = world.ws();
     let start = Instant::now();
     world.listeners.close().await;
     for address in [mqtt, ws] {

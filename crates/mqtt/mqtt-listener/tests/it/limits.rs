@@ -28,7 +28,8 @@ async fn connection_count_and_rate_limits_return_0x97_and_0x9f_or_mqtt_3_code_3(
 #[tokio::test]
 async fn subscription_count_and_rate_limits_return_0x97_or_mqtt_3_0x80() {
     let world = World::new().await;
-    let (mut newer, mut older) = (world.connect(&v5("n", 60)).await, world.connect(&v311("o", 60)).await);
+    let mut newer = world.connect(&v5("n", 60)).await;
+    let mut older = world.connect(&v311("o", 60)).await;
     for limit in ["level", "rate"] {
         if limit == "level" {
             world.broker.limits.set_shares(usize::MAX, 0);
@@ -46,7 +47,8 @@ async fn subscription_count_and_rate_limits_return_0x97_or_mqtt_3_0x80() {
 #[tokio::test]
 async fn a_rate_limited_unsubscribe_gets_0x83_or_waits_in_mqtt_3() {
     let world = World::new().await;
-    let (mut newer, mut older) = (world.connect(&v5("n", 60)).await, world.connect(&v311("o", 60)).await);
+    let mut newer = world.connect(&v5("n", 60)).await;
+    let mut older = world.connect(&v311("o", 60)).await;
     newer.send(&subscribe_v5("t")).await;
     newer.packet().await;
     older.send(&subscribe_v3("t")).await;

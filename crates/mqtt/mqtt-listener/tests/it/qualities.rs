@@ -47,7 +47,8 @@ async fn a_publish_to_self_is_delivered_before_its_final_acknowledgement() {
     let world = World::new().await;
     let mut raw = world.subscriber(&v5_with("a", 60, b"\x21\x00\x02")).await;
     for number in 1..=20 {
-        let (own, theirs) = (2 * number, 2 * number - 1);
+        let own = 2 * number;
+        let theirs = 2 * number - 1;
         raw.send(&publish(0x32, own, b"\x00", b"once")).await;
         assert_eq!(raw.packet().await, publish(0x32, theirs, b"\x00", b"once"));
         assert_eq!(raw.packet().await, [0x40, 2, 0, own]);

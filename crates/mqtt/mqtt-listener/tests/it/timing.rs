@@ -47,7 +47,8 @@ async fn b_120_a_client_that_pings_stays_and_is_closed_counting_from_its_last_pa
 #[tokio::test]
 async fn a_keep_alive_change_applies_without_closing_the_connection() {
     let world = World::new().await;
-    let (mut shorter, mut longer) = (world.connect(&v5("shorter", 60)).await, world.connect(&v311("longer", 1)).await);
+    let mut shorter = world.connect(&v5("shorter", 60)).await;
+    let mut longer = world.connect(&v311("longer", 1)).await;
     for (client, epoch, keep_alive_s) in [("longer", 2, 60), ("shorter", 1, 1)] {
         let client_id = ClientId::new(client).unwrap();
         world.broker.data_plane.change_local_keep_alive(&client_id, Epoch(epoch), keep_alive_s).await.unwrap();
@@ -67,7 +68,8 @@ async fn a_client_stays_alive_while_slowly_receiving_a_large_message() {
     let mut slow = world.subscriber(&v5("slow", 1)).await;
     let mut writer = world.connect(&v311("w", 0)).await;
     // More than the kernel keeps for it on both sides.
-    let (payload, messages) = (vec![7; 1_000_000], 16);
+    let payload = vec![7; 1_000_000];
+    let messages = 16;
     for _ in 0..messages {
         writer.send(&publish_v3("t", &payload)).await;
     }

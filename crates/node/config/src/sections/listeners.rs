@@ -131,7 +131,8 @@ pub struct ListenerTls {
 impl ListenerTls {
     /// Returns true if both certificates serve one name, or both are defaults.
     pub(crate) fn shares_name_with(&self, other: &ListenerTls) -> bool {
-        let (own, others) = (&self.server_names, &other.server_names);
+        let own = &self.server_names;
+        let others = &other.server_names;
         own == others || own.iter().any(|name| others.iter().any(|other| other.eq_ignore_ascii_case(name)))
     }
 }

@@ -63,14 +63,20 @@ fn everything_set() -> Config {
     }];
     let jwt = JwtConfig::default();
     config.auth.jwt = JwtConfig { secret: Some(Secret::new("x")), secret_file: path(), public_key_file: path(), ..jwt };
-    (config.limits.client_queue_messages, config.limits.client_queue_bytes) = (Some(1), Some(1));
-    (config.limits.retained_messages, config.limits.retained_bytes) = (Some(1), Some(1));
-    (config.auth.backup_token, config.auth.backup_token_file) = (Some(Secret::new("x")), path());
+    config.limits.client_queue_messages = Some(1);
+    config.limits.client_queue_bytes = Some(1);
+    config.limits.retained_messages = Some(1);
+    config.limits.retained_bytes = Some(1);
+    config.auth.backup_token = Some(Secret::new("x"));
+    config.auth.backup_token_file = path();
     config.auth.jwks.ca_file = path();
     config.auth.http.ca_file = path();
     let postgres = &mut config.auth.postgres;
-    (postgres.password, postgres.password_file) = (Some(Secret::new("x")), path());
-    (postgres.ca_file, postgres.cert_file, postgres.key_file) = (path(), path(), path());
+    postgres.password = Some(Secret::new("x"));
+    postgres.password_file = path();
+    postgres.ca_file = path();
+    postgres.cert_file = path();
+    postgres.key_file = path();
     config.auth.bootstrap_users = vec![BootstrapUser {
         username: String::new(),
         password: Some(Secret::new("x")),

@@ -61,8 +61,10 @@ fn start(id: u64, tls: &MeshTls) -> (Arc<Mesh>, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_certificate_files_are_reloaded_unless_invalid() {
-    let (old, new) = (Authority::new(), Authority::new());
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let old = Authority::new();
+    let new = Authority::new();
+    let here = tempfile::tempdir().unwrap();
+    let there = tempfile::tempdir().unwrap();
     let files = old.write(here.path());
     let loaded = load(files.clone());
     let (mesh, address) = start(1, &loaded.current());

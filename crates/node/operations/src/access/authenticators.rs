@@ -90,7 +90,8 @@ impl Authenticators {
         devices: &Arc<ReplicatedDevices>,
         identities: Arc<dyn DeviceIdentities>,
     ) -> (Vec<ChainEntry>, Vec<ConfiguredAuthenticator>) {
-        let (mut chain, mut shown) = (Vec::new(), Vec::new());
+        let mut chain = Vec::new();
+        let mut shown = Vec::new();
         for (named, read) in auth.authenticators.iter().zip(self.prebuilt) {
             let asked = match named {
                 config::Authenticator::X509 => Some(Arc::new(build_x509(&auth.x509, devices)) as _),

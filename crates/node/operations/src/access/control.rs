@@ -237,7 +237,8 @@ impl AccessControl for ReplicatedAccess {
             ensure_policy_end_marker(replication).await?;
         }
         let changes_resources = asked.change.changes_resources();
-        let (requested_by, source) = (asked.requested_by.clone(), asked.source.clone());
+        let requested_by = asked.requested_by.clone();
+        let source = asked.source.clone();
         let recheck = recheck_for(&asked.change);
         let usernames = users_with_new_password(&asked.change);
         let outcome = commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await?;
@@ -258,7 +259,8 @@ impl AccessControl for ReplicatedAccess {
     }
 
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable> {
-        let (with_scram, copy) = (self.with_scram, password.clone());
+        let with_scram = self.with_scram;
+        let copy = password.clone();
         let hashed = self.admission.run_hashing(move || hash_for_storage(&copy, with_scram)).await;
         let hashed = hashed.and_then(Result::ok).ok_or(ChangeUnavailable)?;
         self.admission.verifiers().password_hashed(password.as_bytes(), &hashed.hash);

@@ -69,10 +69,13 @@ impl PasswordReplicator {
     /// shares a secret with that node, or it could not join.
     async fn maintain_key(&self) {
         let replica = self.replication.groups().cluster().replica();
-        let (mut watch, count) = (replica.watch(), metrics::gauge!(VERIFIERS));
+        let mut watch = replica.watch();
+        let count = metrics::gauge!(VERIFIERS);
         let key_current = metrics::gauge!(KEY_CURRENT);
         let mut settled: Option<VerifierKeyId> = None;
-        let (mut loaded, mut change, mut writes) = (None, None, 0);
+        let mut loaded = None;
+        let mut change = None;
+        let mut writes = 0;
         loop {
             let (stored, is_restoring) = {
                 let state = &replica.read().state;

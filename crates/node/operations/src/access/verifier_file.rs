@@ -64,7 +64,8 @@ impl VerifierFile {
 
     /// Replaces the file in place, because any prefix of it is valid.
     fn write(&self) -> io::Result<()> {
-        let (verifiers, mut options) = (self.admission.verifiers(), OpenOptions::new());
+        let verifiers = self.admission.verifiers();
+        let mut options = OpenOptions::new();
         let (options, bytes) = match verifiers.next_file_update() {
             Some(VerifierFileUpdate::Append(bytes)) => (options.append(true), bytes),
             Some(VerifierFileUpdate::Replace(bytes)) => (options.write(true).create(true).truncate(true), bytes),

@@ -163,7 +163,8 @@ mod tests {
 
     /// Runs one check per second, and returns the events of each period.
     fn events(periods: &[(u64, Announcer, &[AlarmKind])]) -> Vec<String> {
-        let (mut board, mut now) = (AlarmBoard::new("n1".to_owned()), Instant::now());
+        let mut board = AlarmBoard::new("n1".to_owned());
+        let mut now = Instant::now();
         let period = |(seconds, announcer, kinds): &(u64, Announcer, &[AlarmKind])| {
             let mut events = Vec::new();
             for _ in 0..*seconds {

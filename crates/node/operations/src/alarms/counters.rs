@@ -41,7 +41,8 @@ impl Series {
         self.streak.take_if(|streak| now > streak.last_increase + QUIET_PERIOD);
         if value > self.last {
             let streak = self.streak.get_or_insert(Streak { began: now, last_increase: now, count: 0 });
-            (streak.last_increase, streak.count) = (now, streak.count + value - self.last);
+            streak.last_increase = now;
+            streak.count = streak.count + value - self.last;
         }
         self.last = value;
         self.streak.as_ref().map(|streak| streak.count)
@@ -129,7 +130,8 @@ mod tests {
 
     #[test]
     fn a_lasting_outage_of_an_authenticator_raises_an_alarm_but_wrong_passwords_do_not() {
-        let (mut watch, start) = (CounterWatch::default(), Instant::now());
+        let mut watch = CounterWatch::default();
+        let start = Instant::now();
         let alarms = [(0, 1), (5, 2), (10, 3), (45, 3), (60, 3)].map(|(second, failed)| {
             let samples = recorded(|| {
                 counter!("rollcall_authentications_total", "result" => "unavailable").increment(failed);
@@ -142,7 +144,8 @@ mod tests {
 
     #[test]
     fn limit_alarms_fire_after_a_minute_drop_alarms_immediately_and_both_clear() {
-        let (mut watch, start) = (CounterWatch::default(), Instant::now());
+        let mut watch = CounterWatch::default();
+        let start = Instant::now();
         let mut sample = |second: u64, hits: u64, drops: u64| {
             let samples = recorded(|| {
                 counter!("rollcall_quota_limited_total", "kind" => "connections").increment(hits);

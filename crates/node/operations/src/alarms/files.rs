@@ -71,7 +71,8 @@ impl FileChecks {
         let used = disk.f_blocks.saturating_sub(disk.f_bfree);
         let percent = used.saturating_mul(100).checked_div(used.saturating_add(disk.f_bavail))?;
         (percent >= if was_raised { DISK_CLEAR_PERCENT } else { DISK_RAISE_PERCENT }).then(|| {
-            let (path, free_mib) = (self.data_dir.display(), disk.f_bavail.saturating_mul(disk.f_frsize) >> 20);
+            let path = self.data_dir.display();
+            let free_mib = disk.f_bavail.saturating_mul(disk.f_frsize) >> 20;
             Alarm::new(
                 AlarmKind::DiskAlmostFull,
                 format!("the disk of {path} is {percent} % full; {free_mib} MiB are free"),

@@ -27,7 +27,8 @@ impl AlarmRecorder {
     pub(super) fn update(&mut self, raised: Vec<ActiveAlarm>, is_leader: bool, now_ms: u64) -> Vec<AlarmRecord> {
         // An alarm ends at the last check that saw it. The process may have been paused since then.
         let until = Some(std::mem::replace(&mut self.checked_ms, now_ms));
-        let (mut before, mut records) = (std::mem::take(&mut self.open), Vec::new());
+        let mut before = std::mem::take(&mut self.open);
+        let mut records = Vec::new();
         let is_own = |alarm: &ActiveAlarm| is_leader || alarm.node.is_some();
         for mut alarm in raised.into_iter().filter(is_own) {
             alarm.message = alarm.message.chars().take(MESSAGE_CHARS_MAX).collect();
@@ -74,7 +75,8 @@ pub(super) fn combine(records: Vec<(Writer, AlarmRecord)>, silent: &BTreeMap<Wri
         match history.last_mut() {
             Some(last) if key(&last.alarm) == key(&record.alarm) && record.alarm.since <= end(last) => {
                 if end(&record) > end(last) {
-                    (last.state, last.until) = (record.state, record.until);
+                    last.state = record.state;
+                    last.until = record.until;
                 }
             }
             _ => history.push(record),
@@ -100,7 +102,8 @@ mod tests {
             message: String::new(),
             since,
         };
-        let (mut recorder, mut records) = (AlarmRecorder::default(), Vec::new());
+        let mut recorder = AlarmRecorder::default();
+        let mut records = Vec::new();
         for &(now_ms, since, is_leader) in checks {
             records.extend(recorder.update(since.map(alarm).into_iter().collect(), is_leader, now_ms));
         }

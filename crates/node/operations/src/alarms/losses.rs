@@ -51,7 +51,9 @@ mod tests {
 
     #[test]
     fn a_loss_raises_the_alarm_until_it_stops_but_expiry_does_not() {
-        let (ledger, mut watch, start) = (LossLedger::default(), LossWatch::default(), Instant::now());
+        let ledger = LossLedger::default();
+        let mut watch = LossWatch::default();
+        let start = Instant::now();
         ledger.record(Loss::of_client(LossReason::Expired, &car()), 9);
         ledger.record(Loss::of_client(LossReason::QueueFull, &car()), 2);
         let [alarm] = &watch.sample(&ledger, None, start)[..] else { panic!("expected one alarm") };
@@ -62,7 +64,9 @@ mod tests {
 
     #[test]
     fn a_suspension_has_one_alarm_for_as_long_as_it_lasts() {
-        let (ledger, mut watch, start) = (LossLedger::default(), LossWatch::default(), Instant::now());
+        let ledger = LossLedger::default();
+        let mut watch = LossWatch::default();
+        let start = Instant::now();
         ledger.record(Loss::of_client(LossReason::SubscriptionSuspended, &car()), 1);
         let alarms = [(0, true), (600, true), (605, false)].map(|(second, is_suspended)| {
             watch.sample(&ledger, is_suspended.then(|| (1, car())), start + Duration::from_secs(second)).len()

@@ -149,7 +149,8 @@ impl AlarmMonitor {
 
     async fn watch_files(&self) {
         loop {
-            let (files, before) = (Arc::clone(&self.files), self.sampled.lock().files.clone());
+            let files = Arc::clone(&self.files);
+            let before = self.sampled.lock().files.clone();
             if let Ok(alarms) =
                 tokio::task::spawn_blocking(move || files.check(&before, wall_clock().unix_ms() / 1000)).await
             {
@@ -160,7 +161,8 @@ impl AlarmMonitor {
     }
 
     async fn watch_queues(&self) {
-        let (mut losses, Member { broker, replication, .. }) = (LossWatch::default(), &*self.member);
+        let mut losses = LossWatch::default();
+        let Member { broker, replication, .. } = &*self.member;
         loop {
             let mut alarms = queues::check(&**replication.inboxes());
             alarms.extend(losses.sample(&broker.losses, broker.admin.suspensions(), Instant::now()));

@@ -48,7 +48,8 @@ fn describe(queue: &QueueFill) -> String {
         if queue.messages.is_over_half() { (queue.messages, "messages") } else { (queue.bytes, "bytes") };
     let limit = if fill.limit == u64::MAX { String::new() } else { format!(" of {}", fill.limit) };
     let state = if queue.is_connected { "connected" } else { "offline" };
-    let (client_id, username) = (printable(queue.client_id.as_str()), printable(&queue.username));
+    let client_id = printable(queue.client_id.as_str());
+    let username = printable(&queue.username);
     format!("the {state} session {client_id:?} of user {username:?} has {}{limit} {unit} queued", fill.used)
 }
 
@@ -64,10 +65,12 @@ mod tests {
     #[test]
     fn both_alarms_name_the_session_without_control_characters() {
         assert_eq!(alarms(InboxGroup(0), &FillReport::default()), []);
-        let (bytes, client_id) = (Fill { used: 6, limit: 10 }, ClientId::new("backend").unwrap());
+        let bytes = Fill { used: 6, limit: 10 };
+        let client_id = ClientId::new("backend").unwrap();
         let queue =
             QueueFill { client_id, username: "a\n".into(), is_connected: false, messages: Fill::default(), bytes };
-        let (filling, largest) = (vec![queue.clone()], Some(queue));
+        let filling = vec![queue.clone()];
+        let largest = Some(queue);
         let report = FillReport { filling, filling_count: 3, largest, group: Fill::default(), broadcasts: bytes };
         let [session, group] = alarms(InboxGroup(0), &report).try_into().unwrap();
         let named = "the offline session \"backend\" of user \"a\u{fffd}\" has 6 of 10 bytes queued";

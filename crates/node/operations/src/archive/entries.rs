@@ -69,7 +69,8 @@ impl Entries {
 
     /// Returns the entries that a copy with the versions `known` lacks. It stops once it has `bytes_max`.
     pub(super) fn after(&self, known: &Versions, bytes_max: usize, now_ms: u64) -> Entries {
-        let (mut missing, mut bytes) = (Entries::default(), 0);
+        let mut missing = Entries::default();
+        let mut bytes = 0;
         for (writer, log) in &self.0 {
             let start = log.partition_point(|entry| Some(&entry.version) <= known.get(writer));
             for entry in log[start..].iter().filter(|entry| entry.is_current(now_ms)) {
@@ -146,7 +147,8 @@ mod tests {
 
     #[test]
     fn repeated_pages_make_an_exact_copy_even_if_a_clock_was_set_back() {
-        let (mut source, mut copy) = (written(1, Stream::LOAD_HOUR, [10, 20, 5, 5]), Entries::default());
+        let mut source = written(1, Stream::LOAD_HOUR, [10, 20, 5, 5]);
+        let mut copy = Entries::default();
         source.merge(written(2, Stream::ALARMS, [1, 2]));
         for _ in 0..3 {
             assert_ne!(copy, source);
@@ -167,7 +169,8 @@ mod tests {
 
     #[test]
     fn entries_expire_after_seven_days_and_do_not_return_from_a_peer() {
-        let (mut entries, week_ms) = (written(1, Stream::LOAD_WEEK, [1, 2]), 7 * 24 * 3_600_000);
+        let mut entries = written(1, Stream::LOAD_WEEK, [1, 2]);
+        let week_ms = 7 * 24 * 3_600_000;
         entries.expire(week_ms + 2);
         assert_eq!(entries, written(1, Stream::LOAD_WEEK, [2]));
         assert_eq!(entries.after(&Versions::new(), usize::MAX, week_ms + 3), Entries::default());

@@ -45,7 +45,8 @@ impl MonitoringArchive {
     /// Reads the file. Blocks on disk I/O.
     pub fn open(directory: &DataDirectory, replication: Arc<Replication>) -> Self {
         let file = MonitoringFile::in_directory(directory);
-        let (mut writer, mut entries) = (None, Entries::default());
+        let mut writer = None;
+        let mut entries = Entries::default();
         let read = file.read(|frame| {
             let batch: Batch = payload::decode(frame).map_err(io::Error::other)?;
             writer = Some(batch.writer);
@@ -149,7 +150,8 @@ impl MonitoringArchive {
         let mut saved = self.loaded.clone();
         loop {
             self.changed.notified().await;
-            let (archive, before) = (Arc::clone(&self), saved.take());
+            let archive = Arc::clone(&self);
+            let before = saved.take();
             match spawn_blocking(move || archive.save(before)).await.unwrap_or_else(|e| Err(io::Error::other(e))) {
                 Ok(versions) => saved = versions,
                 Err(error) => {

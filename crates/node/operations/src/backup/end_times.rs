@@ -11,7 +11,8 @@ pub(super) fn correct(state: &ClusterState, item: &mut RestoredItem) {
 
 /// Returns the number of items that have ended since the backup. A backup from the future counts as taken now.
 pub(super) fn age(steps: &mut [RestoreStep], taken_at: WallTime, now: WallTime) -> usize {
-    let (ahead_ms, mut ended) = (taken_at.unix_ms().saturating_sub(now.unix_ms()), 0);
+    let ahead_ms = taken_at.unix_ms().saturating_sub(now.unix_ms());
+    let mut ended = 0;
     for step in steps {
         let RestoreStep::Accounts { items, .. } = step else { continue };
         for item in items {

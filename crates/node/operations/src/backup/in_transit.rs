@@ -45,9 +45,11 @@ async fn wait_until_consumed(
             vec![InboxReadRequest { reader: reader.clone(), from, max_messages, max_bytes: PAGE_LIMITS.1 }],
         )
     };
-    let (mut end, mut more) = (0, true);
+    let mut end = 0;
+    let mut more = true;
     while more && let Some(page) = read(end, PAGE_LIMITS.0).await?.pop().flatten() {
-        (end, more) = (page.next, page.has_more);
+        end = page.next;
+        more = page.has_more;
     }
     while read(0, 1).await?.pop().flatten().is_some_and(|page| page.items.iter().any(|item| item.number < end)) {
         tokio::time::sleep(POLL_INTERVAL).await;

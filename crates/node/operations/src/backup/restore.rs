@@ -331,7 +331,8 @@ impl RestoreJob {
     }
 
     async fn propose_to_inboxes(&self, group: InboxGroup, step: InboxMaintenance) -> Result<(), RestoreError> {
-        let (log, until) = (self.replication.inboxes(), Instant::now() + PART_TIMEOUT);
+        let log = self.replication.inboxes();
+        let until = Instant::now() + PART_TIMEOUT;
         while Instant::now() < until {
             match log.propose_maintenance(group, step.clone()).await {
                 Ok(Outcome::Done) => return Ok(()),
@@ -351,7 +352,8 @@ impl RestoreJob {
         min_time: ClusterTime,
         part: RestorePart,
     ) -> Result<u32, RestoreError> {
-        let (number, last) = (part.number, part.last);
+        let number = part.number;
+        let last = part.last;
         let proposal = RestoreProposal { min_time, fences: begun.fences.clone(), part };
         let outcome = self.replication.restore().propose_part(partition, &proposal, PART_TIMEOUT).await;
         match outcome.map_err(|_| RestoreError::Unavailable)? {

@@ -16,7 +16,8 @@ pub(super) struct Expired {
 impl Expired {
     /// The age comes from the wall clocks of two clusters, so the operator must be able to see that it is wrong.
     pub(super) fn warning(&self, age_ms: u64) -> Option<String> {
-        let (Expired { sessions, messages, settings }, minutes) = (self, age_ms / 60_000);
+        let Expired { sessions, messages, settings } = self;
+        let minutes = age_ms / 60_000;
         (sessions + messages + settings > 0).then(|| {
             format!(
                 "expired since the backup: {sessions} sessions with their queues, {messages} messages, and {settings} \

@@ -53,7 +53,8 @@ impl JoinReadiness {
     }
 
     fn incomplete_reason(&self) -> Option<String> {
-        let (groups, me) = (&self.groups, self.groups.me());
+        let groups = &self.groups;
+        let me = self.groups.me();
         let voters = groups.cluster().handle().voter_sets();
         let mut settled: Vec<GroupId> = {
             let state = &groups.cluster().replica().read().state;

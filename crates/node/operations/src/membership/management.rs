@@ -55,7 +55,8 @@ impl Membership for ReplicatedMembership {
 
     fn health(&self) -> ClusterHealth {
         let groups = self.replication.groups();
-        let (missing_quorum, voters) = (groups.missing_quorum(), groups.cluster().handle().voter_sets());
+        let missing_quorum = groups.missing_quorum();
+        let voters = groups.cluster().handle().voter_sets();
         let state = &groups.cluster().replica().read().state;
         let missing = |node: &NodeId| Some((*node, state.missing_redundancy(*node, &voters)?.to_string()));
         ClusterHealth { missing_quorum, missing_redundancy: state.members().keys().filter_map(missing).collect() }

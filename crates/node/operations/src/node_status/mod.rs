@@ -62,7 +62,8 @@ impl NodeMonitor {
 
     /// Measures the resources until the future is dropped.
     pub async fn run(self: Arc<Self>) {
-        let (mut earlier_at, mut earlier_cpu_s) = (Duration::ZERO, 0.0);
+        let mut earlier_at = Duration::ZERO;
+        let mut earlier_cpu_s = 0.0;
         loop {
             let path = self.data_dir.clone();
             let disk = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&path)).await.ok().and_then(Result::ok);
@@ -72,9 +73,11 @@ impl NodeMonitor {
                 [used, used.saturating_add(disk.f_bavail)].map(|blocks| blocks.saturating_mul(disk.f_frsize))
             });
             let cores = (self.sources.cpu_cores)();
-            let (at, cpu_s) = (process::uptime(), process::cpu_seconds());
+            let at = process::uptime();
+            let cpu_s = process::cpu_seconds();
             let busy: f64 = (cpu_s - earlier_cpu_s) / (at.saturating_sub(earlier_at).as_secs_f64() * cores);
-            (earlier_at, earlier_cpu_s) = (at, cpu_s);
+            earlier_at = at;
+            earlier_cpu_s = cpu_s;
             let (memory_bytes, memory_limit_bytes) = self.sources.memory.usage().map(|m| (m.used, m.limit)).unzip();
             *self.usage.lock() = ResourceUsage {
                 cpu_percent: Some((busy.min(1.0) * 1000.0).round() / 10.0),

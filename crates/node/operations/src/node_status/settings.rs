@@ -59,8 +59,9 @@ mod tests {
     fn every_key_is_described_and_no_secret_is_shown() {
         let all = settings(|config| {
             let secret = || Some(Secret::new("hunter2"));
-            (config.cluster.secret, config.auth.jwt.secret, config.auth.admin_password) =
-                (secret(), secret(), secret());
+            config.cluster.secret = secret();
+            config.auth.jwt.secret = secret();
+            config.auth.admin_password = secret();
             config.auth.bootstrap_users = vec![BootstrapUser { password: secret(), ..BootstrapUser::default() }];
             config.auth.http.headers = vec![SecretPair::new("Authorization=hunter2")];
             config.auth.http.url = SecretUrl::new("https://ada:hunter2@id.example");

@@ -106,8 +106,8 @@ impl CapacityShare {
                     part.last_request_at = Instant::now();
                 }
                 let one_more = u32::from(part.demand > 0 && part.last_request_at.elapsed() < DEMAND_HOLD_TIME);
-                (part.demand, part.requests_at_window_start) =
-                    (came.saturating_mul(DEMAND_MULTIPLIER).max(one_more), asked);
+                part.demand = came.saturating_mul(DEMAND_MULTIPLIER).max(one_more);
+                part.requests_at_window_start = asked;
             }
             let held = u32::try_from(held).unwrap_or(u32::MAX);
             let local_limit = if self.limits[place] > 0 { part.local_limit } else { 0 };
@@ -125,7 +125,8 @@ impl CapacityShare {
         for (part, granted) in state.shares.iter_mut().zip(granted) {
             let at_most = granted.unwrap_or(part.equal_share);
             changed |= part.local_limit != at_most;
-            (part.local_limit, part.uses_equal_share) = (at_most, granted.is_none());
+            part.local_limit = at_most;
+            part.uses_equal_share = granted.is_none();
         }
         self.enforce(&state);
         changed || self.awaits_capacity(&state)

@@ -85,7 +85,8 @@ impl NodeQuota {
         for (rate, part) in InstanceRate::ALL.into_iter().zip(&rates) {
             enforce_share(&admission, rate, part.current_share);
         }
-        let (rate_shares, capacity_shares) = (PerRate::default(), PerCapacity::default());
+        let rate_shares = PerRate::default();
+        let capacity_shares = PerCapacity::default();
         let state = State { rates, rate_shares, capacity_shares, window_start: Instant::now() };
         NodeQuota { admission, limits, burst_percent, state: Mutex::new(state), capacities }
     }
@@ -181,7 +182,8 @@ impl QuotaShare for NodeQuota {
             // If its share of a rate limit is zero, the node sends its next heartbeat early to request a share.
             soon |= self.set_share(rate, part, share) || share == Share::NoGrant;
         }
-        (state.rate_shares, state.capacity_shares) = (grant.rate_shares, grant.capacity_shares);
+        state.rate_shares = grant.rate_shares;
+        state.capacity_shares = grant.capacity_shares;
         soon
     }
 

@@ -56,7 +56,8 @@ impl Coordinator {
         let mut published = local.progress.lock();
         let published = published.as_mut().filter(|published| published.started_at == self.progress.started_at);
         if !published.as_deref().is_some_and(is_running) {
-            (self.progress.state, self.progress.reason) = (RebalanceState::Cancelled, None);
+            self.progress.state = RebalanceState::Cancelled;
+            self.progress.reason = None;
         }
         if let Some(published) = published {
             published.clone_from(&self.progress);
@@ -68,7 +69,8 @@ impl Coordinator {
         // In this order, a client that reconnects between the two calls is counted twice, which only delays a move.
         self.reconnects.refresh().await;
         let report = local.collect(false).await;
-        let (pending, reconnected) = (self.reconnects.pending(), self.reconnects.reconnected());
+        let pending = self.reconnects.pending();
+        let reconnected = self.reconnects.reconnected();
         self.progress.reconnected = reconnected;
         if !self.publish_progress(local) {
             return Ok(());

@@ -91,7 +91,8 @@ impl Participant {
         let members = self.member.replication.groups().cluster().replica().read().state.members().clone();
         let request = Request::Report { cancel };
         let replies = join_all(members.keys().map(|node| self.call::<Report>(*node, &request))).await;
-        let (mut all, mut rebalances) = (ClusterReport::default(), Vec::new());
+        let mut all = ClusterReport::default();
+        let mut rebalances = Vec::new();
         for ((node, member), reply) in members.into_iter().zip(replies) {
             let Some(mut report) = reply else {
                 all.status.unanswered.extend(member.live_incarnation().map(|_| member.name.0.clone()));
@@ -118,7 +119,8 @@ impl Participant {
 
     /// Returns `None` if the node does not respond, or runs a release without this call.
     async fn call<T: DeserializeOwned>(&self, node: NodeId, request: &Request) -> Option<T> {
-        let (groups, payload) = (self.member.replication.groups(), Bytes::from(serde_json::to_vec(request).ok()?));
+        let groups = self.member.replication.groups();
+        let payload = Bytes::from(serde_json::to_vec(request).ok()?);
         let reply = if node == groups.me() {
             self.handle(&payload).await.ok()?
         } else {

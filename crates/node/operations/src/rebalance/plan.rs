@@ -120,7 +120,8 @@ impl Planner {
         let emptier = counts.iter().filter(|(node, _)| self.initial.get(node).is_some_and(|count| *count < mean));
         let deficit = emptier.map(|(_, count)| mean.saturating_sub(*count)).sum();
         if deficit < self.lowest_deficit {
-            (self.lowest_deficit, self.settled_at_last_progress) = (deficit, settled);
+            self.lowest_deficit = deficit;
+            self.settled_at_last_progress = settled;
         }
         settled - self.settled_at_last_progress >= FUTILE_RECONNECTS_PER_NODE * counts.len()
     }
@@ -154,7 +155,9 @@ mod tests {
         start: &[usize],
         mut route: impl FnMut(NodeId, NodeId) -> Option<NodeId>,
     ) -> (Result<(), Obstacle>, usize, usize) {
-        let (mut planner, mut now, mut untried) = (Planner::new(counts(start)), counts(start), counts(start));
+        let mut planner = Planner::new(counts(start));
+        let mut now = counts(start);
+        let mut untried = counts(start);
         let mut outcomes = Outcomes::default();
         loop {
             let (donors, receivers) = match planner.next(&now, outcomes, 100) {

@@ -52,7 +52,9 @@ impl LoadSampler {
         let mut previous = [(wall_clock().unix_ms(), Instant::now(), self.read()); LOAD.len()];
         loop {
             sleep(LOAD[0].until_next(wall_clock().unix_ms())).await;
-            let (at_ms, now, reading) = (LOAD[0].nearest(wall_clock().unix_ms()), Instant::now(), self.read());
+            let at_ms = LOAD[0].nearest(wall_clock().unix_ms());
+            let now = Instant::now();
+            let reading = self.read();
             // The finest resolution comes last, and so sets the current rates.
             for (resolution, previous) in LOAD.into_iter().zip(&mut previous).rev() {
                 let (earlier_ms, earlier_at, earlier) = *previous;
@@ -109,11 +111,13 @@ impl LoadSampler {
 impl Statistics for LoadSampler {
     async fn collect(&self, query: &StatisticsQuery) -> ClusterStatistics {
         let (_, reports) = tokio::join!(self.archive.refresh(), self.reports(query));
-        let (resolution, now_ms) = (Resolution::covering(LOAD, query.range_s), wall_clock().unix_ms());
+        let resolution = Resolution::covering(LOAD, query.range_s);
+        let now_ms = wall_clock().unix_ms();
         let since_ms = query.since_ms.max(now_ms.saturating_sub(query.range_s.saturating_mul(1000)));
         let mut points = resolution.read(&self.archive, query.node.as_deref(), since_ms, now_ms);
         let mut recent = LOAD[0].read(&self.archive, query.node.as_deref(), now_ms.saturating_sub(RECENT_MS), now_ms);
-        let (mut nodes, mut unanswered) = (vec![(self.node_name.clone(), self.current())], Vec::new());
+        let mut nodes = vec![(self.node_name.clone(), self.current())];
+        let mut unanswered = Vec::new();
         for (name, report) in reports {
             let Some(report) = report else {
                 unanswered.push(name);
@@ -127,7 +131,8 @@ impl Statistics for LoadSampler {
         nodes.sort_by(|(one, _), (other, _)| one.cmp(other));
         unanswered.sort();
         let current: Point = nodes.iter().map(|(name, load)| (name.clone(), history::values(load))).collect();
-        let (totals, history) = (history::sum(&current), history::sums_after(&points, since_ms));
+        let totals = history::sum(&current);
+        let history = history::sums_after(&points, since_ms);
         ClusterStatistics { interval_ms: resolution.interval_ms, totals, nodes, history, unanswered }
     }
 

@@ -43,7 +43,8 @@ mod tests {
     fn the_points_of_another_release_join_the_history() {
         let text =
             r#"{"current":{"online":3,"new":1},"points":[[5000,{"online":1}],[120000,{"online":2}]],"new":true}"#;
-        let (report, mut points) = (serde_json::from_str::<Report>(text).unwrap(), Points::new());
+        let report = serde_json::from_str::<Report>(text).unwrap();
+        let mut points = Points::new();
         report.add_to(&mut points, "n1", LOAD[1]);
         assert_eq!((report.current.online, points.len(), history::sum(&points[&120_000]).online), (3, 1, 2));
     }

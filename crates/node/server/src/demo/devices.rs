@@ -56,7 +56,8 @@ async fn run_device(mut client: MqttClient, telemetry_topic: String, leave: ones
             std::future::pending::<()>().await;
         }
     });
-    let (mut readings, mut odometer_m) = (tokio::time::interval(TELEMETRY_INTERVAL), 0_u64);
+    let mut readings = tokio::time::interval(TELEMETRY_INTERVAL);
+    let mut odometer_m = 0_u64;
     loop {
         let (topic, payload) = tokio::select! {
             () = &mut leave => return client.disconnect().await,

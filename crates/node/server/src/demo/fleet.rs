@@ -29,7 +29,8 @@ pub(super) async fn run(
     online: &[&str],
     offline: &str,
 ) -> Result<(), Failure> {
-    let (admin, data) = (nodes[0].ports().admin, nodes[1].ports().http);
+    let admin = nodes[0].ports().admin;
+    let data = nodes[1].ports().http;
     output::line("\nThe fleet \"cars\" is all client ids that match VIN*.")?;
     request(admin, "PUT /api/v1/fleets/cars", &json!({ "client_ids": ["VIN*"] }).to_string(), 201).await?;
     let counts = request(data, &format!("GET {COUNTS_PATH}"), "", 200).await?;

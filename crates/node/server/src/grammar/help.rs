@@ -21,7 +21,8 @@ pub(super) const GROUPS: [(&str, &[&str]); 8] = [
 
 pub(crate) fn grouped(root: Command) -> Command {
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
-    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (title, names) in GROUPS {
         template.push_str(&format!("\n{header}{title}:{header:#}\n"));

@@ -54,7 +54,8 @@ pub(crate) fn normalize(root: &Command, mut words: Vec<OsString>) -> Vec<OsStrin
         words[2..=index].rotate_right(1);
     }
     let word = |index: usize| words.get(index).map(|word| word.to_string_lossy().into_owned());
-    let (noun, next) = (word(1).unwrap_or_default(), word(2));
+    let noun = word(1).unwrap_or_default();
+    let next = word(2);
     let lacks_subcommand = next.as_deref().is_none_or(|next| next.starts_with("--") && next != "--help");
     if lacks_subcommand && root.find_subcommand(&noun).is_some_and(|command| implies_list(command, &words[2..])) {
         words.insert(2, "list".into());

@@ -10,7 +10,9 @@ use std::{ffi::OsString, fs, path::Path};
 
 /// Splits the first command of a shell text into words. Variables are not expanded.
 fn shell_words(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None::<char>);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None::<char>;
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match (quote, character) {
@@ -36,7 +38,8 @@ fn shell_words(text: &str) -> Vec<String> {
 fn calls(root: &Command, code: &str) -> Vec<Vec<String>> {
     let code = code.replace("\\\n", " ");
     let found = code.match_indices("rollcall ").filter_map(|(start, _)| {
-        let (before, words) = (&code[..start], shell_words(&code[start..]));
+        let before = &code[..start];
+        let words = shell_words(&code[start..]);
         let line = before.rsplit('\n').next().unwrap_or_default().trim();
         let starts_command = line.is_empty() || line.ends_with(['|', '(', '&', ';', '$']) || line.ends_with(" --");
         let names_command = before.ends_with([' ', '/']) && root.find_subcommand(words.get(1)?).is_some();
@@ -92,7 +95,9 @@ fn check_page(root: &mut Command, page: &str) -> Vec<Result<(), String>> {
 /// Checks the pages in these files and folders, and returns the number of their commands.
 fn assert_pages_parse(paths: &[&str]) -> usize {
     let mut pending: Vec<_> = paths.iter().map(|path| Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).collect();
-    let (mut root, mut count, mut errors) = (Cli::command(), 0, Vec::new());
+    let mut root = Cli::command();
+    let mut count = 0;
+    let mut errors = Vec::new();
     while let Some(path) = pending.pop() {
         if path.is_dir() {
             pending.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));

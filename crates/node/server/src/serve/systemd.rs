@@ -17,7 +17,8 @@ pub(crate) async fn report_readiness(not_ready: impl Fn() -> Vec<String>) {
         return;
     }
     let deadline = Instant::now() + STARTUP_TIMEOUT;
-    let (mut started, mut reported) = (false, String::new());
+    let mut started = false;
+    let mut reported = String::new();
     loop {
         let reasons = not_ready();
         let status = status_line(&reasons);

@@ -6,7 +6,10 @@ use opentelemetry::trace::{SpanContext, SpanId, TraceFlags, TraceId, TraceState}
 /// Returns the caller's span context, or `None` if the header is invalid.
 pub(crate) fn parse(header: &str) -> Option<SpanContext> {
     let mut parts = header.trim().split('-');
-    let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let version = parts.next()?;
+    let trace = parts.next()?;
+    let span = parts.next()?;
+    let flags = parts.next()?;
     let lengths = [version.len(), trace.len(), span.len(), flags.len()];
     // Later versions may append fields, but version 00 must have exactly four.
     let is_known = version != "ff" && (version != "00" || parts.next().is_none());
@@ -15,7 +18,8 @@ pub(crate) fn parse(header: &str) -> Option<SpanContext> {
         return None;
     }
     let flags = TraceFlags::new(u8::from_str_radix(flags, 16).ok()?) & TraceFlags::SAMPLED;
-    let (trace, span) = (TraceId::from_hex(trace).ok()?, SpanId::from_hex(span).ok()?);
+    let trace = TraceId::from_hex(trace).ok()?;
+    let span = SpanId::from_hex(span).ok()?;
     let context = SpanContext::new(trace, span, flags, true, TraceState::default());
     context.is_valid().then_some(context)
 }

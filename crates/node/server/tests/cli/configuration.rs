@@ -51,7 +51,8 @@ fn config_check_lists_all_errors() {
 fn config_check_validates_referenced_files() {
     let folder = tempfile::tempdir().unwrap();
     let of = |name: &str| folder.path().join(name).display().to_string();
-    let (file, empty) = (of("a.toml"), of("empty.pem"));
+    let file = of("a.toml");
+    let empty = of("empty.pem");
     fs::write(&empty, "").unwrap();
     let listeners = format!(
         "[listeners]\nmqtts = \"127.0.0.1:0\"\n[[listeners.tls]]\ncert_file = {empty:?}\nkey_file = {empty:?}\n"
@@ -130,7 +131,8 @@ fn a_server_whose_port_is_taken_exits_before_it_becomes_a_member() {
     let listeners = ["mqtt", "ws", "http", "admin", "mesh"];
     for listener in listeners {
         let folder = tempfile::tempdir().unwrap();
-        let (file, data) = (folder.path().join("a.toml"), folder.path().join("data"));
+        let file = folder.path().join("a.toml");
+        let data = folder.path().join("data");
         let line = |key: &str| match key == listener {
             true => format!("{key} = \"{address}\"\n"),
             false => format!("{key} = \"127.0.0.1:0\"\n"),

@@ -46,7 +46,9 @@ fn answer(stream: TcpStream, knows_batches: bool, calls: &Calls) {
     let mut write = stream.try_clone().unwrap();
     let mut read = BufReader::new(stream);
     loop {
-        let (mut first, mut authorized, mut length) = (String::new(), false, 0);
+        let mut first = String::new();
+        let mut authorized = false;
+        let mut length = 0;
         loop {
             let mut line = String::new();
             if read.read_line(&mut line).unwrap_or(0) == 0 {

@@ -85,7 +85,8 @@ fn many_ids_are_batched_and_printed_in_order() {
         assert!(lines[1].starts_with("first") && lines[2_502].starts_with("last"));
         assert!(lines[2].starts_with("on0 ") && lines[2].contains("online"));
         assert!(lines[2_501].starts_with("off2499") && lines[2_501].contains("offline"));
-        let (single, batches) = (calls.single.load(SeqCst), calls.batches.load(SeqCst));
+        let single = calls.single.load(SeqCst);
+        let batches = calls.batches.load(SeqCst);
         assert_eq!((single, batches), if knows_batches { (0, 3) } else { (2_502, 0) });
     }
 }
@@ -118,7 +119,8 @@ fn an_id_too_long_for_a_path_is_still_queried() {
 
 #[test]
 fn a_password_is_read_from_a_file_unless_one_is_given() {
-    let (url, folder) = (gateway(), tempfile::tempdir().unwrap());
+    let url = gateway();
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     let line = ["status", "on1", "--url", &url, "--user", "user0", "--password-file", file.to_str().unwrap()];
     assert!(complaint(&run(&line)).contains("--password-file"), "there is no such file");

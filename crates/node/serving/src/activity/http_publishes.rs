@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn the_first_publish_is_reported_at_once_and_the_last_at_half_the_threshold() {
-        let (mut publishes, car) = (HttpPublishes::default(), ClientId::new("car").unwrap());
+        let mut publishes = HttpPublishes::default();
+        let car = ClientId::new("car").unwrap();
         assert_eq!([1, 2, 3].map(|at| publishes.record(&car, BootTime(at))), [true, false, false]);
         assert!(publishes.take_due(BootTime(4), 10).is_empty());
         assert_eq!(publishes.take_due(BootTime(5), 10), [(car.clone(), BootTime(3))]);

@@ -178,7 +178,8 @@ impl<'a> Reporter<'a> {
 
     /// After an outage, a large fleet may return faster than the nodes admit it.
     async fn report_rejected_logins(&self, partition: PartitionId) {
-        let (mut rounds, mut reported) = (self.rounds.subscribe(), self.activity.rejected_logins());
+        let mut rounds = self.rounds.subscribe();
+        let mut reported = self.activity.rejected_logins();
         while rounds.changed().await.is_ok() {
             let rejected = self.activity.rejected_logins();
             if rejected != reported {

@@ -72,7 +72,9 @@ impl Tracker {
         revision: u64,
         observe: impl Fn(&ClientId) -> Option<Observation>,
     ) -> Option<Batch> {
-        let (mut batch, mut clients, mut bytes) = (Batch::default(), 0, 0);
+        let mut batch = Batch::default();
+        let mut clients = 0;
+        let mut bytes = 0;
         while clients < CLIENTS_PER_BATCH && bytes < BATCH_BYTES_MAX {
             let report = if let Some((client_id, at)) = self.http_publishes.pop_first() {
                 Some(ActivityReport { client_id, since_ms: at.0, has_published: true, activity: Activity::HttpPublish })

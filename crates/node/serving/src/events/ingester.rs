@@ -126,7 +126,8 @@ impl FeedIngester {
             } else {
                 continue;
             }
-            (bookmark, move_by) = (cursor, None);
+            bookmark = cursor;
+            move_by = None;
         }
     }
 

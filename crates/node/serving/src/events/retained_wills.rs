@@ -55,8 +55,10 @@ struct Repair {
 impl Repair {
     /// A leader also misses wills while it has no incarnation or its queue is full, so both start a repair too.
     async fn run(self, lease: Arc<dyn LeaseGate>) {
-        let (mut repaired, mut since) = (None, ClusterTime(0));
-        let (mut cursor, queued) = (None, self.broker.wills.queued_for_store());
+        let mut repaired = None;
+        let mut since = ClusterTime(0);
+        let mut cursor = None;
+        let queued = self.broker.wills.queued_for_store();
         loop {
             let checked = cursor;
             cursor = self.inspect(|state| state.feed().last_position()).flatten();

@@ -63,7 +63,8 @@ impl FrameBatcher {
             self.buffered.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));
             self.buffered.sort_by_key(is_bulk);
         }
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
         for frame in &self.buffered {
             let size = payload_bytes(frame);
             if count > 0 && bytes + size > BATCH_BYTES {

@@ -165,7 +165,8 @@ impl Inbound {
             if self.is_full() {
                 return self.refuse(number, rollcall_contracts::CallError::OVERLOADED);
             }
-            let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
+            let handler = Arc::clone(&self.links.local.handler);
+            let replies = self.replies.clone();
             // Boxed, because tokio copies a task's future about ten times.
             let mut handling = Box::pin(async move { handle_job(&*handler, &replies, job).await });
             // These handlers rarely wait, and cost less than a task. Others could delay the calls behind them.
@@ -223,7 +224,8 @@ impl Inbound {
             return false;
         }
         let (sender, mut jobs) = mpsc::channel::<Job>(LANE_QUEUE_MAX);
-        let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
+        let handler = Arc::clone(&self.links.local.handler);
+        let replies = self.replies.clone();
         self.tasks.spawn(async move {
             while let Some(job) = jobs.recv().await {
                 // Skip calls whose deadline has passed. The caller has given up, and they would delay the calls queued

@@ -72,7 +72,8 @@ impl OutgoingStreams {
         });
         for &peer in peers {
             open.entry(peer).or_insert_with(|| {
-                let (queue, stop) = (Arc::new(StreamQueue::new()), CancellationToken::new());
+                let queue = Arc::new(StreamQueue::new());
+                let stop = CancellationToken::new();
                 let run = run(Arc::clone(&self.mesh), Arc::clone(&self.initializer), peer, Arc::clone(&queue));
                 let stopped = stop.clone();
                 self.tasks.spawn(async move { stopped.run_until_cancelled(run).await });

@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn the_tightest_bound_is_kept_until_a_reading_disproves_it() {
-        let (mut clock, start) = (PeerClock::default(), Instant::now());
+        let mut clock = PeerClock::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         assert_eq!(clock.upper_bound_us(at(0)), None);
         clock.record(at(0), 5_000, at(10));

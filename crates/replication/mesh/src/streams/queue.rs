@@ -195,7 +195,8 @@ impl StreamQueue {
         if count == 0 {
             return None;
         }
-        let (next, now) = (next.take(count), Instant::now());
+        let next = next.take(count);
+        let now = Instant::now();
         let waited = |item: &Item| u32::try_from((now - item.submitted_at).as_millis()).unwrap_or(u32::MAX);
         let reports_waits = next.clone().any(|item| !item.can_wait && waited(item) >= REPORTED_WAIT_MS_MIN);
         let waited_ms = if reports_waits { next.clone().map(waited).collect() } else { Vec::new() };
@@ -203,7 +204,8 @@ impl StreamQueue {
         let first = waiting.first + waiting.in_flight as u64;
         waiting.in_flight += items.len();
         let behind = first + items.len() as u64;
-        let (settled, after) = (waiting.first, Some(waiting.peer_stream));
+        let settled = waiting.first;
+        let after = Some(waiting.peer_stream);
         Some((
             StreamBatch { stream: waiting.stream, first, items, settled, after, waited_ms, sent_by_us: None },
             behind,

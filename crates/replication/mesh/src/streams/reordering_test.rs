@@ -131,7 +131,9 @@ fn run(seed: u64, restarts: bool) {
     let mut streams = IncomingStreams::new(notes.clone());
     let mut sender = Sender::new();
     let mut ways: Vec<UnderWay> = Vec::new();
-    let (mut next, mut steps, items) = (0_u64, 0, 200);
+    let mut next = 0_u64;
+    let mut steps = 0;
+    let items = 200;
     let mut receivers = 1;
     while sender.queue.len() > 0 || next < items || !ways.is_empty() {
         steps += 1;

@@ -94,7 +94,8 @@ mod tests {
         let mut inside = Vec::new();
         for _ in 0..3 {
             let place = room.acquire().await;
-            let (session, leave) = (Arc::new(ConnectionAuth::new()), CancellationToken::new());
+            let session = Arc::new(ConnectionAuth::new());
+            let leave = CancellationToken::new();
             room.register(&session, leave.clone());
             inside.push((place, session, leave));
         }

@@ -136,13 +136,15 @@ impl StreamItemHandler for Notes {
 /// Batches of three streams, each item with its own number, in any order, again and again, from senders that have one way
 /// and from those that may relay; damaged ones between them.
 fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
-    let (notes, mut choices) = (Arc::new(Notes::default()), Choices::new(input));
+    let notes = Arc::new(Notes::default());
+    let mut choices = Choices::new(input);
     let streams = IncomingStreams::new(Arc::clone(&notes) as Arc<dyn StreamItemHandler>);
     // What it says that it has, before there is a stream.
     let unknown = StreamBatch { stream: u64::MAX, first: 2, ..StreamBatch::default() };
     let ack = streams.handle_batch(PEER, unknown.encode_to_vec().into())?;
     let mut present = StreamAck::decode(ack).map_err(|error| error.to_string())?.stream;
-    let (mut next, mut start_over) = (0, false);
+    let mut next = 0;
+    let mut start_over = false;
     let mut outcomes = Vec::new();
     while let (Some(kind), Some(first), Some(count)) = (choices.below(5), choices.below(6), choices.below(5)) {
         let after = match choices.below(4) {
@@ -157,7 +159,8 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
             }
             continue;
         }
-        let (stream, first) = (u64::from(kind), u64::from(first));
+        let stream = u64::from(kind);
+        let first = u64::from(first);
         let number = |place: u64| u8::try_from(first + place).unwrap_or(u8::MAX);
         let item = |place: u64| if number(place) == 5 { Bytes::new() } else { Bytes::from(vec![number(place)]) };
         let items = (0..u64::from(count)).map(item).collect();
@@ -173,7 +176,9 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
         let mut expected = (Vec::new(), StreamAck { start_over: true, stream: present, ..StreamAck::default() });
         if stream == present || (first == 1 && after.is_none_or(|after| after == present)) {
             if stream != present {
-                (present, next, start_over) = (stream, 1, false);
+                present = stream;
+                next = 1;
+                start_over = false;
             }
             for place in first..first + u64::from(count) {
                 match place {

@@ -31,10 +31,13 @@ struct Trio {
 }
 
 async fn trio() -> Trio {
-    let ((near, _), (far, answers), (common, _)) = (mesh(1), mesh(2), mesh(3));
+    let (near, _) = mesh(1);
+    let (far, answers) = mesh(2);
+    let (common, _) = mesh(3);
     let notes = Arc::new(Notes::default());
     answers.begin(&notes);
-    let (wire, common_wire) = (Wire::to(far.local_addr()).await, Wire::to(far.local_addr()).await);
+    let wire = Wire::to(far.local_addr()).await;
+    let common_wire = Wire::to(far.local_addr()).await;
     let address = |mesh: &Arc<Mesh>| mesh.local_addr().to_string();
     near.set_peers(BTreeMap::from([(PEER, wire.address.to_string()), (NodeId(3), address(&common))]));
     common.set_peers(BTreeMap::from([(PEER, common_wire.address.to_string()), (NodeId(1), address(&near))]));
@@ -60,11 +63,15 @@ impl Trio {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switching_a_stream_to_a_relay_and_back_has_no_loss_or_duplicates() {
     let trio = trio().await;
-    let (sent, over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-    let (streams, counted, ends) = (trio.streams.clone(), sent.clone(), over.clone());
+    let sent = Arc::new(AtomicU64::new(0));
+    let over = Arc::new(AtomicBool::new(false));
+    let streams = trio.streams.clone();
+    let counted = sent.clone();
+    let ends = over.clone();
     let mut sending: JoinSet<Vec<PendingReceipt>> = JoinSet::new();
     sending.spawn(async move {
-        let (mut waiting, mut pace) = (vec![], tokio::time::interval(Duration::from_millis(2)));
+        let mut waiting = vec![];
+        let mut pace = tokio::time::interval(Duration::from_millis(2));
         while !ends.load(Ordering::SeqCst) {
             for _ in 0..50 {
                 let number = counted.fetch_add(1, Ordering::SeqCst);

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 #[tokio::test]
 async fn an_undialable_peer_is_called_over_its_outbound_connection() {
-    let (first, second) = (Node::identified(1, |_| {}), Node::identified(2, |_| {}));
+    let first = Node::identified(1, |_| {});
+    let second = Node::identified(2, |_| {});
     let wall = Wire::to(first.mesh.local_addr()).await;
     wall.set(Mode::Cut);
     second.mesh.set_peers(BTreeMap::from([(NodeId(1), wall.address.to_string())]));

@@ -117,7 +117,8 @@ struct Pair {
 }
 
 async fn pair() -> Pair {
-    let ((near, _), (far, answers)) = (mesh(1), mesh(2));
+    let (near, _) = mesh(1);
+    let (far, answers) = mesh(2);
     let notes = Arc::new(Notes::default());
     answers.begin(&notes);
     let wire = Wire::to(far.local_addr()).await;

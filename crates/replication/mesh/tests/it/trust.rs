@@ -134,7 +134,8 @@ async fn tls_links_are_encrypted_and_require_a_certificate_from_the_ca() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewed_certificates_apply_to_new_connections_and_keep_existing_links() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let files = old.files();
     let second = Node::identified(2, |c| c.tls = Some(files));
     let files = old.files();

@@ -40,7 +40,8 @@ impl Wire {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let mode = watch::Sender::new(Mode::Pass);
         let mut tasks = JoinSet::new();
-        let (kept, changes) = (Arc::clone(&seen), mode.subscribe());
+        let kept = Arc::clone(&seen);
+        let changes = mode.subscribe();
         tasks.spawn(async move {
             let mut pumps = JoinSet::new();
             loop {
@@ -51,7 +52,8 @@ impl Wire {
                 let Ok(far) = TcpStream::connect(target).await else { continue };
                 near.set_nodelay(true).unwrap();
                 far.set_nodelay(true).unwrap();
-                let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+                let (near_in, near_out) = near.into_split();
+                let (far_in, far_out) = far.into_split();
                 pumps.spawn(pump(near_in, far_out, Arc::clone(&kept), changes.clone()));
                 pumps.spawn(pump(far_in, near_out, Arc::clone(&kept), changes.clone()));
             }
@@ -74,7 +76,8 @@ async fn pump(
     seen: Arc<Mutex<Vec<u8>>>,
     mut mode: watch::Receiver<Mode>,
 ) {
-    let (mut buffer, mut random) = (vec![0; 64 * 1024], StdRng::seed_from_u64(1));
+    let mut buffer = vec![0; 64 * 1024];
+    let mut random = StdRng::seed_from_u64(1);
     loop {
         let read = tokio::select! {
             read = from.read(&mut buffer) => read,

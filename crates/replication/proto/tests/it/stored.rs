@@ -94,7 +94,9 @@ fn version_1_frame_encoding_is_stable() {
         let call = |(what, kind): &'_ (String, Kind)| {
             // The envelope of a call inside has its own file.
             let relayed = None;
-            let (group, lane, payload) = (70_000, 301, blob("question"));
+            let group = 70_000;
+            let lane = 301;
+            let payload = blob("question");
             let request = Request {
                 kind: kind.number(),
                 group,
@@ -146,7 +148,8 @@ fn version_1_relay_encoding_is_stable() {
     let envelope = |kind: Kind, node| {
         let relayed = RelayedCall { node, kind: Kind::Stream.number(), lane: u32::MAX };
         let payload = blob("a batch of a stream");
-        let (group, relayed) = (3, Some(relayed));
+        let group = 3;
+        let relayed = Some(relayed);
         Request { kind: kind.number(), group, deadline_ms: 5000, payload, relayed, ..Request::default() }
     };
     hold(

@@ -65,7 +65,9 @@ pub fn partition_parts(
             return None;
         }
         number += 1;
-        let (mut clients, mut messages, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut clients = Vec::new();
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         while bytes < RESTORE_PART_BYTES {
             match items.next() {
                 Some(PartitionItem::Client(client)) => {
@@ -109,7 +111,8 @@ fn split_into_steps(
 ) -> impl Iterator<Item = RestoreStep> {
     let mut number = 0;
     std::iter::from_fn(move || {
-        let (mut some, mut bytes): (Vec<RestoredItem>, _) = (Vec::new(), 0);
+        let mut some: Vec<RestoredItem> = Vec::new();
+        let mut bytes = 0;
         while bytes < RESTORE_PART_BYTES
             && let Some(item) = items.next()
         {

@@ -79,7 +79,8 @@ impl RestoreClient {
         let mut by_partition = BTreeMap::<_, Vec<_>>::new();
         for &RestoredSession { ref client_id, ref username, epoch, node, expiry_s, expires_in_ms, .. } in sessions {
             let inboxes = by_partition.entry(self.groups.partition_of(client_id)).or_default();
-            let (client_id, username) = (client_id.clone(), username.to_string());
+            let client_id = client_id.clone();
+            let username = username.to_string();
             inboxes.push(RestoredInbox { client_id, username, epoch, node, expiry_s, expires_in_ms });
         }
         for (partition, inboxes) in by_partition {

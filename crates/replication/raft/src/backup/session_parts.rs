@@ -99,7 +99,8 @@ impl SessionParts {
         let mut ask = InboxReadRequest { reader, from: 0, max_messages: PAGE_SIZE, max_bytes: u32::MAX };
         let mut more = true;
         while more && let Some(page) = state.read(&ask, state.time()) {
-            (ask.from, more) = (page.next, page.has_more);
+            ask.from = page.next;
+            more = page.has_more;
             for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
                 // A queued item without a message is a QoS 2 delivery that only needs a PUBREL: the client already has
                 // the message.
@@ -138,7 +139,8 @@ impl SessionParts {
         message_at: impl Fn(LogPosition) -> MessageLookup,
     ) -> Result<Vec<u8>, PayloadError> {
         let mut part = Restore { number: self.next_part_number, sessions: Vec::new(), messages: Vec::new() };
-        let (mut bytes, mut last) = (0, None);
+        let mut bytes = 0;
+        let mut last = None;
         while bytes < RESTORE_PART_BYTES
             && let Some(session) = self.sessions.pop_front()
         {
@@ -260,7 +262,8 @@ mod tests {
     }
 
     fn queued(bytes: usize, expiry_s: Option<u32>, to: &[&str]) -> (Arc<Message>, Vec<RestoredDelivery>) {
-        let (qos, properties) = (QoS::ExactlyOnce, MessageProperties { expiry_s, ..MessageProperties::default() });
+        let qos = QoS::ExactlyOnce;
+        let properties = MessageProperties { expiry_s, ..MessageProperties::default() };
         let delivery = |id: &&str| RestoredDelivery {
             client_id: ClientId::new(id).unwrap(),
             qos,

@@ -56,7 +56,8 @@ impl FeedFilter {
     }
 
     async fn index_replica(&self, hosted: &HostedPartition, routes: &dyn FeedRoutes, lease: &dyn LeaseGate) {
-        let (mut applied, mut cursor) = (hosted.replica().watch(), None);
+        let mut applied = hosted.replica().watch();
+        let mut cursor = None;
         let mut topology = self.groups.topology();
         loop {
             applied.borrow_and_update();
@@ -114,7 +115,8 @@ impl FeedFilter {
         cursor: FeedPosition,
         limits: FeedReadLimits,
     ) -> Option<FeedRead> {
-        let (began, awaited) = (Instant::now(), filter.awaited_index.map(FeedPosition::end_of_entry));
+        let began = Instant::now();
+        let awaited = filter.awaited_index.map(FeedPosition::end_of_entry);
         let mut wakeups = self.index.lock().begin_poll(filter.reader, awaited);
         let mut is_over = false;
         loop {

@@ -149,7 +149,8 @@ fn a_reader_gets_its_own_entries_and_those_for_all_in_order() {
 
 #[test]
 fn only_the_reader_that_is_too_far_behind_loses_its_filter() {
-    let (mut index, count) = (ReaderIndex::starting_after(end(0)), POSITIONS_MAX as u64 + 1);
+    let mut index = ReaderIndex::starting_after(end(0));
+    let count = POSITIONS_MAX as u64 + 1;
     (1..=count).for_each(|number| index.push(at(number), Epoch(number), Some(&[NODE])));
     index.advance(end(count));
     assert_eq!(index.select(NODE, end(0), 1), None);

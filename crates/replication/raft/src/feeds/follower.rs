@@ -63,7 +63,8 @@ impl Follower {
             }
             self.is_filtered = false;
         }
-        let (groups, partition) = (Arc::clone(&self.groups), self.partition);
+        let groups = Arc::clone(&self.groups);
+        let partition = self.partition;
         let read = tokio::select! {
             biased;
             read = reads::read(&groups, partition, cursor, FOLLOWER_LIMITS) => read?,
@@ -92,7 +93,8 @@ impl Follower {
     }
 
     async fn read_filtered(&mut self, cursor: FeedPosition) -> Option<FeedRead> {
-        let (groups, partition) = (Arc::clone(&self.groups), self.partition);
+        let groups = Arc::clone(&self.groups);
+        let partition = self.partition;
         let poll = |awaited_index, limits| {
             let filter = ReadFilter { reader: Destination::Peer(groups.me()), awaited_index };
             reads::read_remote(&groups, partition, Some(cursor), limits, Some(filter))
@@ -122,7 +124,8 @@ impl Follower {
     }
 
     fn deliver(&self, cursor: Option<FeedPosition>, read: &FeedRead) {
-        let (sink, partition) = (&*self.sink, self.partition);
+        let sink = &*self.sink;
+        let partition = self.partition;
         match cursor {
             None => sink.on_start(partition, read.last),
             Some(_) if read.gap => sink.on_gap(partition, read.last),

@@ -71,7 +71,8 @@ impl ReaderIndex {
 
     /// Adds the next entry of the feed. `None` stands for all readers.
     pub(super) fn push(&mut self, position: FeedPosition, epoch: Epoch, readers: Option<&[Destination]>) {
-        (self.last_entry, self.last_epoch) = (position, epoch.max(self.last_epoch));
+        self.last_entry = position;
+        self.last_epoch = epoch.max(self.last_epoch);
         let Some(readers) = readers else { return self.for_all.push(position) };
         for reader in readers {
             self.readers.entry(*reader).or_default().positions.push(position);

@@ -100,7 +100,8 @@ pub(crate) async fn read_wills(
     partition: PartitionId,
     mut after: FeedPosition,
 ) -> Vec<UningestedWill> {
-    let (mut wills, mut failures) = (Vec::new(), 0);
+    let mut wills = Vec::new();
+    let mut failures = 0;
     for _ in 0..WILL_READS_MAX {
         let Some(page) = read(groups, partition, Some(after), CATCH_UP_LIMITS).await else {
             failures += 1;
@@ -274,7 +275,9 @@ pub(super) fn decode_request(
 
 /// Ends the reply early if its entries are large. A reply above the limit of calls between nodes would fail on every retry.
 pub(super) fn encode_reply(read: &FeedRead, format: u32) -> Result<ReadFeedReply, PayloadError> {
-    let (mut entries, mut bytes, mut last) = (Vec::new(), 0, read.last);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let mut last = read.last;
     for entry in &read.entries {
         let encoded = encode_entry(entry, format)?;
         bytes += encoded.len();
@@ -343,7 +346,8 @@ mod tests {
         let applied = state.applied_index();
         let read = read_from_state(&state, applied, Some(FeedPosition::end_of_entry(LogIndex(5))), 4);
         assert!(read.gap && read.entries.is_empty());
-        let (mut cursor, mut epochs) = (read.last, Vec::new());
+        let mut cursor = read.last;
+        let mut epochs = Vec::new();
         while cursor < FeedPosition::end_of_entry(applied) {
             let read = read_from_state(&state, applied, Some(cursor), 4);
             assert!(!read.gap);
@@ -355,7 +359,8 @@ mod tests {
 
     #[test]
     fn a_reply_with_large_wills_ends_early_and_has_at_least_two_entries() {
-        let (payload, properties) = (vec![0; REPLY_BYTES_MAX], MessageProperties::default());
+        let payload = vec![0; REPLY_BYTES_MAX];
+        let properties = MessageProperties::default();
         let message =
             rollcall_types::Message { topic: "t".into(), payload, qos: QoS::AtLeastOnce, retain: false, properties };
         let entry = |ordinal| FeedEntry {

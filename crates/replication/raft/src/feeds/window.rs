@@ -144,8 +144,10 @@ mod tests {
         ) {
             let mut window = FeedWindow::default();
             window.advance_to(at(0, u32::MAX));
-            let (mut all, mut index) = (Vec::new(), 0);
-            let (mut cursor, mut seen) = (at(0, u32::MAX), Vec::new());
+            let mut all = Vec::new();
+            let mut index = 0;
+            let mut cursor = at(0, u32::MAX);
+            let mut seen = Vec::new();
             for (ahead, count, reads) in steps {
                 index += ahead;
                 let entries: Vec<_> = (0..count).map(|o| entry(at(index, u32::try_from(o).unwrap()))).collect();

@@ -184,7 +184,9 @@ impl FleetClient {
     }
 
     async fn retire_in(&self, partition: PartitionId, fleet: &str, devices: &Retirement) -> Result<u64, FleetError> {
-        let (mut retired, mut after, mut listed) = (0, None, Vec::new());
+        let mut retired = 0;
+        let mut after = None;
+        let mut listed = Vec::new();
         if let Retirement::Listed(client_ids) = devices {
             listed.extend(client_ids.iter().filter(|id| self.groups.partition_of(id) == partition).cloned());
         }
@@ -207,7 +209,8 @@ impl FleetClient {
 }
 
 fn take_batch(client_ids: &mut Vec<ClientId>) -> Vec<ClientId> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while batch.len() < DEVICES_PER_STEP
         && bytes < BATCH_BYTES_MAX
         && let Some(client_id) = client_ids.pop()

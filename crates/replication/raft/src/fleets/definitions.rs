@@ -55,7 +55,8 @@ impl CompiledDefinitions {
 /// Returns the mutes that have not ended by the cluster group's clock, as a partition stores them.
 pub(super) fn current_mutes(groups: &Groups, definitions: &Definitions) -> Vec<Mute> {
     let replica = groups.cluster().replica();
-    let (now, applied) = (replica.now(), replica.read());
+    let now = replica.now();
+    let applied = replica.read();
     let end = |mute: &Mute| Some(EndTime { at: WallTime::from_unix_ms(mute.until_ms?), tag: mute.tag });
     let current = definitions.mutes.iter().filter(|mute| !applied.state.has_ended(end(mute), now));
     current.map(|mute| Mute { until_ms: None, tag: 0, ..mute.clone() }).collect()

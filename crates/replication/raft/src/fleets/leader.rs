@@ -98,7 +98,8 @@ async fn backlog_step(client: &FleetClient, partition: PartitionId, turn: &Mutex
 async fn step(client: &FleetClient, partition: PartitionId) -> Option<()> {
     let hosted = client.groups.replica_of(partition)?;
     // The time is read before the sample, so that a pause in between cannot count toward a deadline.
-    let (term, now) = (leading_term(&hosted), hosted.replica().now());
+    let term = leading_term(&hosted);
+    let now = hosted.replica().now();
     let uptime = client.outages.sample(&client.groups, hosted.handle())?;
     if !uptime.is_settled {
         if !has_settled_peer(&client.groups, hosted.handle()).await {

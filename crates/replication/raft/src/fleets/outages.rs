@@ -34,7 +34,8 @@ impl Outages {
     }
 
     fn record(&self, group: GroupId, now: BootTime) -> Uptime {
-        let (mut uptimes, new) = (self.0.lock(), Uptime { first: now, last: now, is_settled: false });
+        let mut uptimes = self.0.lock();
+        let new = Uptime { first: now, last: now, is_settled: false };
         let uptime = uptimes.entry(group).or_insert(new);
         *uptime = if now.since(uptime.last) > GAP_MS_MAX { new } else { Uptime { last: now, ..*uptime } };
         *uptime

@@ -24,7 +24,8 @@ impl FleetReader {
         let reply = if self.groups.readable_replica_of(partition).is_some() {
             self.read_local(partition, revision, query).await
         } else {
-            let (config, is_scan) = (self.groups.config(), !matches!(query, Query::Summaries(_) | Query::Client(_)));
+            let config = self.groups.config();
+            let is_scan = !matches!(query, Query::Summaries(_) | Query::Client(_));
             let timeout = if is_scan { config.claim_deadline } else { config.status_deadline };
             let request = Request::Read { revision, query: query.clone() };
             wire::call_leader(&self.groups, GroupId::partition(partition), &request, timeout).await
@@ -52,7 +53,8 @@ impl FleetReader {
         revision: u64,
         query: &Query,
     ) -> Option<Reply> {
-        let (now, topology) = (hosted.replica().now(), self.groups.topology());
+        let now = hosted.replica().now();
+        let topology = self.groups.topology();
         let applied = hosted.replica().read();
         let state = &applied.state;
         // Like a status query, a count must not show the clients of a possibly dead node as online.

@@ -60,7 +60,8 @@ impl Scanner {
         let mut partitions = Arc::clone(&self.0).lock_owned().await;
         let used_at = Instant::now();
         let work = move || {
-            let (traversals, key) = (partitions.entry(partition).or_default(), TraversalKey::of(&query, revision));
+            let traversals = partitions.entry(partition).or_default();
+            let key = TraversalKey::of(&query, revision);
             let known = traversals.iter().position(|traversal| Some(&traversal.key) == key.as_ref());
             let mut lookahead = known.and_then(|at| traversals.remove(at)).map(|it| it.lookahead).unwrap_or_default();
             let Some(reply) = scan(&hosted, &query, &mut lookahead) else { return Reply::Backfilling };
@@ -100,7 +101,8 @@ impl ListSource for ReplicaSource<'_> {
     fn read<T>(&self, read: impl FnOnce(&FleetState, &dyn Directory) -> T) -> Option<T> {
         let now = self.hosted.replica().now();
         let applied = self.hosted.replica().read();
-        let (fleets, directory) = (&applied.state.fleets, applied.state.directory(now));
+        let fleets = &applied.state.fleets;
+        let directory = applied.state.directory(now);
         self.fleet.is_none_or(|fleet| fleets.is_ready(fleet)).then(|| read(fleets, &directory))
     }
 }

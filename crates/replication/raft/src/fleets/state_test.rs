@@ -141,7 +141,8 @@ fn counts_follow_identities_and_the_disconnects_that_they_cause() {
         log.apply(|entry| entry.identities = Some(command));
         log.counts()
     };
-    let (primary_key, secondary_key) = (DeviceKey::from([1_u8; 32]), DeviceKey::from([2_u8; 32]));
+    let primary_key = DeviceKey::from([1_u8; 32]);
+    let secondary_key = DeviceKey::from([2_u8; 32]);
     let identity = Identity { enabled: true, primary_key, secondary_key, properties: Box::default(), created_at_ms: 0 };
     assert_eq!(change(&mut log, IdentityChange::Restore(identity)), [0, 0, 1]);
     log.connect(1, "a");
@@ -252,7 +253,8 @@ fn fleets_keep_their_bytes() {
 
 #[test]
 fn pages_of_open_alerts_have_each_raised_alert_once_and_pass_healthy_devices() {
-    let (mut log, mut definitions) = (Log::empty(), definitions());
+    let mut log = Log::empty();
+    let mut definitions = definitions();
     let down = definitions.rules[0].clone();
     definitions.rules.push(AlertRule { name: "again".to_owned(), ..down.clone() });
     definitions.rules.push(AlertRule { name: "any".to_owned(), group: true, ..down });
@@ -266,7 +268,8 @@ fn pages_of_open_alerts_have_each_raised_alert_once_and_pass_healthy_devices() {
     log.wait(60_000);
     log.command(log.state.fleets.evaluation(&log.state.fleets.summaries(None), log.now).unwrap());
 
-    let (mut found, mut after) = (Vec::new(), Some(None));
+    let mut found = Vec::new();
+    let mut after = Some(None);
     while let Some(from) = after {
         let page = open_alerts::page(&log.state, &ClientSelection::After(from));
         found.extend(page.clients.iter().filter_map(|(_, entry)| alert_change_of(entry.as_ref()?)));

@@ -19,7 +19,8 @@ pub(super) async fn propose(
     partition: PartitionId,
     command: FleetCommand,
 ) -> Result<FleetOutcome, FleetError> {
-    let (group, deadline) = (GroupId::partition(partition), Instant::now() + groups.config().claim_deadline);
+    let group = GroupId::partition(partition);
+    let deadline = Instant::now() + groups.config().claim_deadline;
     let is_counted = matches!(command, FleetCommand::Retire { .. } | FleetCommand::RetireOffline { .. });
     loop {
         let reply = if groups.handle(group).is_some_and(|handle| handle.is_leader()) {

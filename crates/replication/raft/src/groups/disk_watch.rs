@@ -44,11 +44,13 @@ impl StallTimer {
 /// Checks the disk periodically, and suspends or resumes the groups. Runs forever.
 pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
     let timeout = groups.config().disk_stall_timeout;
-    let (mut timer, mut checked) = (StallTimer::default(), Instant::now());
+    let mut timer = StallTimer::default();
+    let mut checked = Instant::now();
     loop {
         next_tick(DISK_CHECK_INTERVAL).await;
         let before = std::mem::replace(&mut checked, Instant::now());
-        let (disk, handles) = (store.disk_status(), groups.handles());
+        let disk = store.disk_status();
+        let handles = groups.handles();
         let is_stalled = timer.observe(disk.oldest_write, checked - before) >= timeout;
         let fault = match groups.write_fault() {
             failed @ Some(WriteFault::Failed(_)) => failed,
@@ -98,7 +100,8 @@ mod tests {
 
     #[test]
     fn only_the_time_of_one_write_counts_and_a_pause_of_the_process_does_not() {
-        let (mut timer, tick) = (StallTimer::default(), DISK_CHECK_INTERVAL);
+        let mut timer = StallTimer::default();
+        let tick = DISK_CHECK_INTERVAL;
         let waits = [None, None, Some(1), Some(1), Some(1), Some(2), Some(2)].map(|write| timer.observe(write, tick));
         assert_eq!(waits, [0, 0, 0, 1, 2, 0, 1].map(|ticks| tick * ticks));
         assert_eq!(timer.observe(Some(2), Duration::from_secs(20)), tick * 3);

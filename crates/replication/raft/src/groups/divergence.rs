@@ -8,7 +8,8 @@ use rollcall_storage::LogId;
 
 /// Returns true if the two entries cannot be in the same log, given that terms never decrease along a log.
 pub(super) fn contradicts(applied: LogId, of_leader: LogId) -> bool {
-    let (term, applied_term) = (of_leader.leader_id.term, applied.leader_id.term);
+    let term = of_leader.leader_id.term;
+    let applied_term = applied.leader_id.term;
     (of_leader.index <= applied.index && term > applied_term)
         || (of_leader.index >= applied.index && term < applied_term)
 }

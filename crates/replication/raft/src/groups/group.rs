@@ -116,7 +116,8 @@ impl<S: ReplicatedState> Group<S> {
             let server = server.borrow_watched();
             (server.state == ServerState::Leader).then(|| server.vote.leader_id.term)
         }));
-        let (violations, commit_wait) = (Violations::new(id), Mutex::default());
+        let violations = Violations::new(id);
+        let commit_wait = Mutex::default();
         let activity = AtomicU8::new(ReplicaActivity::Active as u8);
         let handle = Arc::new(GroupHandle {
             id,

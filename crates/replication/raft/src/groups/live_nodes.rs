@@ -94,7 +94,8 @@ impl NodeLiveness {
     #[must_use]
     pub fn last_seen_ms_max(&self, owner: Owner) -> Option<u64> {
         let known = self.reports.lock();
-        let (now, reported_at) = (boot_time(), known.0.reported_at()?);
+        let now = boot_time();
+        let reported_at = known.0.reported_at()?;
         let lately = now.since(reported_at) + known.1?.unresponsive_after_ms();
         Some(known.0.unresponsive_since(owner).map_or(lately, |since| now.since(since)))
     }
@@ -127,7 +128,8 @@ mod tests {
 
     #[test]
     fn no_client_is_reported_online_before_the_first_report_or_while_a_fence_is_pending() {
-        let (living, terms) = (NodeLiveness::default(), LeaseTerms::new(5000).unwrap());
+        let living = NodeLiveness::default();
+        let terms = LeaseTerms::new(5000).unwrap();
         let partition = crate::replica::partition::Partition::new(
             rollcall_types::PartitionId(0),
             crate::config::INITIAL_FEED_LIMITS,

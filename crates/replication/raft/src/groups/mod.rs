@@ -353,7 +353,8 @@ impl Groups {
     /// Returns the handles of all groups with a replica on this node, starting with the cluster group.
     #[must_use]
     pub fn handles(&self) -> Vec<Arc<GroupHandle>> {
-        let (hosted, inboxes) = (self.hosted_partitions.load(), self.inboxes.load());
+        let hosted = self.hosted_partitions.load();
+        let inboxes = self.inboxes.load();
         let partitions = hosted.values().map(|hosted| Arc::clone(hosted.handle()));
         let inboxes = inboxes.values().map(|hosted| Arc::clone(hosted.handle()));
         std::iter::once(Arc::clone(&self.cluster.handle)).chain(partitions).chain(inboxes).collect()

@@ -50,7 +50,8 @@ impl Thresholds {
 
 /// Returns the task that takes a group's snapshots and purges its log. The caller runs it until the replica is closed.
 pub(crate) fn run<S: ReplicatedState>(group: &Group<S>, config: &GroupsConfig) -> BoxFuture<'static, ()> {
-    let (handle, replica) = (Arc::clone(&group.handle), Arc::clone(&group.replica));
+    let handle = Arc::clone(&group.handle);
+    let replica = Arc::clone(&group.replica);
     let thresholds = Thresholds::new(handle.id, config);
     Box::pin(async move {
         let newest = || handle.raft.data_metrics().borrow_watched().snapshot.map_or(0, |last| last.index);

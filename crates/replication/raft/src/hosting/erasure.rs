@@ -77,7 +77,8 @@ impl ReplicaEraser {
 
     /// Waits until the local cluster state has every change that was committed before the call.
     async fn catch_up(&self) -> Option<()> {
-        let (groups, asks) = (&self.groups, [ReadPointQuery { group: GroupId::CLUSTER, saved_term: None }]);
+        let groups = &self.groups;
+        let asks = [ReadPointQuery { group: GroupId::CLUSTER, saved_term: None }];
         let leader = groups.request_target(GroupId::CLUSTER)?;
         let answers = if leader == groups.me() {
             self.points.resolve(leader, &asks, READ_ATTEMPT_TIMEOUT).await

@@ -43,7 +43,8 @@ impl PartitionHosting {
         let group =
             Group::start(id, groups.me(), state, groups.clocks.open(id), &*self.store, groups.mesh(), groups.config())
                 .await?;
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         let (proposer, run) = entries::new_proposer(
             Arc::clone(groups),
             Arc::clone(&group.handle),

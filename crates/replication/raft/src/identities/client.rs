@@ -109,9 +109,12 @@ impl IdentityClient {
         changes: Vec<NumberedChange>,
         mode: Mode,
     ) -> Result<Vec<(usize, IdentityOutcome)>, IdentitiesUnavailable> {
-        let (mut changes, mut outcomes) = (changes.into_iter().peekable(), Vec::new());
+        let mut changes = changes.into_iter().peekable();
+        let mut outcomes = Vec::new();
         while changes.peek().is_some() {
-            let (mut positions, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut positions = Vec::new();
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             while batch.len() < CHANGES_PER_ENTRY_MAX
                 && bytes < BATCH_BYTES_MAX
                 && let Some((position, change)) = changes.next()

@@ -84,7 +84,8 @@ impl IdentityReader {
             applied.state.presence.record(client_id.as_str()).filter(|record| record.epoch() >= claim)?;
             Some(IdentityReply::One(applied.state.identities.get(client_id).cloned()))
         };
-        let (mut applied, deadline) = (hosted.replica().watch(), Instant::now() + CLAIM_APPLY_TIMEOUT);
+        let mut applied = hosted.replica().watch();
+        let deadline = Instant::now() + CLAIM_APPLY_TIMEOUT;
         loop {
             applied.mark_unchanged();
             if let Some(reply) = read() {
@@ -95,7 +96,8 @@ impl IdentityReader {
     }
 
     async fn read_remote(&self, group: GroupId, query: &IdentityQuery) -> Option<IdentityReply> {
-        let (to, request) = (self.groups.request_target(group)?, Bytes::from(payload::encode(query).ok()?));
+        let to = self.groups.request_target(group)?;
+        let request = Bytes::from(payload::encode(query).ok()?);
         let timeout = self.groups.config().status_deadline;
         let reply = self.groups.mesh().call(to, Kind::IdentityRead as u32, group.0, 0, request, timeout).await;
         let reply = reply.ok().and_then(|bytes| payload::decode(&bytes).ok());

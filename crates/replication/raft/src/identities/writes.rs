@@ -91,7 +91,8 @@ impl IdentityWriter {
 
     async fn propose_remote(&self, to: NodeId, group: GroupId, changes: &Changes) -> Attempt {
         let Ok(request) = payload::encode(changes) else { return Attempt::Unknown };
-        let (kind, timeout) = (Kind::IdentityPropose as u32, self.groups.config().claim_deadline);
+        let kind = Kind::IdentityPropose as u32;
+        let timeout = self.groups.config().claim_deadline;
         match self.groups.mesh().call(to, kind, group.0, 0, Bytes::from(request), timeout).await {
             Ok(reply) => payload::decode(&reply).unwrap_or(Attempt::Unknown),
             Err(CallError::Unknown(_)) => Attempt::Unknown,

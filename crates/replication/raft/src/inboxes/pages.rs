@@ -17,7 +17,8 @@ const ITEM_OVERHEAD_BYTES: usize = 32;
 /// Serves the page requests in order until the size or time budget is used up. Serves at least one request.
 pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> io::Result<Vec<FetchedPage>> {
     let until = Instant::now() + READ_TIME_BUDGET;
-    let (mut pages, mut bytes) = (Vec::with_capacity(asks.len()), 0);
+    let mut pages = Vec::with_capacity(asks.len());
+    let mut bytes = 0;
     for ask in asks {
         let page = match read_page(hosted, ask).await {
             Ok(page) => page,

@@ -128,7 +128,8 @@ impl GroupRelay<'_> {
 /// Converts a queued item into a publish for the target group. The target counts message expiry from when it receives
 /// the message, so the publish carries the remaining expiry interval, rounded up.
 fn to_publish(item: Item<Arc<Message>>) -> Option<Publish> {
-    let (mut message, (to, id)) = (item.message?, *item.relay?);
+    let mut message = item.message?;
+    let (to, id) = *item.relay?;
     let remaining_s = item.expires_in_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));
     if remaining_s.is_some() && remaining_s != message.properties.expiry_s {
         Arc::make_mut(&mut message).properties.expiry_s = remaining_s;

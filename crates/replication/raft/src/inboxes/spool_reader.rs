@@ -31,7 +31,8 @@ pub enum SpoolPage {
 
 /// Reads from the first replica that has the records intact. If the local one has not, it is repaired.
 pub async fn read_spool(groups: &Groups, read: &SpoolRead) -> io::Result<SpoolPage> {
-    let (id, me) = (GroupId::inbox_group(read.group), groups.me());
+    let id = GroupId::inbox_group(read.group);
+    let me = groups.me();
     let mut error = match read_from(groups, me, read).await {
         Ok((page, _)) => return Ok(page),
         Err(error) => error,

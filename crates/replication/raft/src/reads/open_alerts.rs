@@ -27,7 +27,9 @@ pub(crate) fn page(partition: &Partition, selection: &ClientSelection) -> LastTr
     selected.dedup();
 
     let directory = partition.directory(partition.presence.time());
-    let (mut clients, mut bytes, mut visited) = (Vec::new(), 0, 0);
+    let mut clients = Vec::new();
+    let mut bytes = 0;
+    let mut visited = 0;
     while visited < SCANNED_DEVICES_MAX
         && clients.len() < LAST_TRANSITIONS_MAX
         && bytes < ID_BYTES_MAX

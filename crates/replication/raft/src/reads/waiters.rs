@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn only_the_waiters_for_the_changed_client_are_woken() {
         let clients = WatchedClients::default();
-        let (mut first, mut second) = (register(&clients, &client("a")), register(&clients, &client("a")));
+        let mut first = register(&clients, &client("a"));
+        let mut second = register(&clients, &client("a"));
         let mut other = register(&clients, &client("b"));
         wake(&clients, |id| id.as_str() == "a");
         assert!(first.changed().now_or_never().is_some() && second.changed().now_or_never().is_some());

@@ -109,7 +109,8 @@ impl Partition {
 
     /// Reports the observed transitions to the fleets, and then the clients that changed in another way.
     pub(super) fn update_fleets(&mut self, changed: &[ClientId]) {
-        let (observed, since) = (self.presence.take_observed(), self.presence.time());
+        let observed = self.presence.take_observed();
+        let since = self.presence.time();
         let mut transitions = Vec::with_capacity(observed.len());
         for ObservedTransition { client_id, epoch, owner, details, ended } in &observed {
             let connection =

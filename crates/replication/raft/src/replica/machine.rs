@@ -81,7 +81,9 @@ impl RaftStateMachine<TypeConfig> for ReplicaStateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> Result<(), io::Error> {
-        let (replica, last, membership) = (Arc::clone(&self.replica), meta.last_log_id, meta.last_membership.clone());
+        let replica = Arc::clone(&self.replica);
+        let last = meta.last_log_id;
+        let membership = meta.last_membership.clone();
         let snapshot = run_blocking(move || replica.restore(last, membership, &snapshot).map(|()| snapshot)).await??;
         self.snapshots.save(meta.clone(), snapshot).await
     }
@@ -184,7 +186,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_entry_waits_for_a_snapshot_without_blocking_the_thread_or_readers() {
-        let ((finish, finished), started) = (mpsc::channel(), Arc::new(Notify::new()));
+        let (finish, finished) = mpsc::channel();
+        let started = Arc::new(Notify::new());
         let state = Slow { real_time: RealTime::default(), started: started.clone(), finish: Mutex::new(finished) };
         let replica = Arc::new(Replica::new(state));
         let mut machine = ReplicaStateMachine::new(replica.clone(), Arc::new(Discarded));

@@ -275,7 +275,8 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
 
     fn snapshot(&self, encoding: Option<OwnedMutexGuard<()>>) -> io::Result<EncodedSnapshot> {
         let applied = self.applied.read();
-        let (last, membership) = (applied.last, applied.membership.clone());
+        let last = applied.last;
+        let membership = applied.membership.clone();
         *self.growth.lock() = LogGrowth::default();
         let encoded = match applied.state.encode_later() {
             Some(encode) => {

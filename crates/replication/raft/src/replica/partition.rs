@@ -176,7 +176,8 @@ impl ReplicatedState for Partition {
 
     fn encode(&self) -> Result<Vec<u8>, PayloadError> {
         let whole = (&self.presence, &self.retained, &self.restore_progress, self.presence.real_time());
-        let (mut sections, mut version) = (Vec::new(), formats::SNAPSHOT_SECTIONS);
+        let mut sections = Vec::new();
+        let mut version = formats::SNAPSHOT_SECTIONS;
         if !self.identities.is_empty() {
             sections.push(Section::Identities(Cow::Borrowed(&self.identities)));
         }

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn nested_read_guards_panic_in_debug_builds_and_sequential_ones_do_not() {
-        let (one, other) = (RwLock::new(AppliedState::of(1, 0)), RwLock::new(AppliedState::of(2, 0)));
+        let one = RwLock::new(AppliedState::of(1, 0));
+        let other = RwLock::new(AppliedState::of(2, 0));
         for _ in 0..2 {
             let looks = (ReplicaReadGuard::acquire(&one), ReplicaReadGuard::acquire(&other));
             assert_eq!((looks.0.state, looks.1.state), (1, 2));

@@ -52,7 +52,8 @@ impl RestorePart {
     /// Returns part 0, which carries no data and only checks that the partition is empty.
     #[must_use]
     pub fn first(backup: BackupId) -> Self {
-        let (clients, messages) = (Vec::new(), Vec::new());
+        let clients = Vec::new();
+        let messages = Vec::new();
         RestorePart { backup, number: 0, last: false, last_epoch: Epoch(0), clients, messages }
     }
 }

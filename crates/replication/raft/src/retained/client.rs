@@ -164,7 +164,8 @@ impl RetainedClient {
     /// Returns the number and the bytes of the retained messages in each partition that this node leads.
     #[must_use]
     pub fn fill_of_led_partitions(&self) -> Vec<(PartitionId, [Fill; 2])> {
-        let (partitions, limits) = (self.groups.hosted_partitions(), self.groups.config().retained);
+        let partitions = self.groups.hosted_partitions();
+        let limits = self.groups.config().retained;
         let led = partitions.iter().filter(|(_, hosted)| hosted.group.handle.is_leader());
         led.map(|(partition, hosted)| {
             let retained = &hosted.group.replica.read().state.retained;
@@ -192,7 +193,8 @@ impl RetainedClient {
     }
 
     async fn count_in(&self, partition: PartitionId, selection: TopicSelection<'_>) -> Option<u64> {
-        let (mut count, mut from) = (0, None);
+        let mut count = 0;
+        let mut from = None;
         loop {
             let listing = self.reader.read_listing(partition, selection, from, 0).await?;
             count += listing.count;

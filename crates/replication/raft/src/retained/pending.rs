@@ -63,7 +63,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_query_waits_only_for_earlier_changes() {
         let turns = Arc::new(PendingChanges::default());
-        let (earlier, other) = (turns.register(), turns.register());
+        let earlier = turns.register();
+        let other = turns.register();
         drop(other);
         let query = turns.wait_for_earlier(Duration::from_secs(9));
         tokio::pin!(query);

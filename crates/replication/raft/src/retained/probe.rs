@@ -141,7 +141,8 @@ impl Prober {
     /// Handles a peer's batch with the local replicas. The request is never forwarded.
     pub(crate) async fn handle_peer_request(&self, request: &[u8]) -> Result<Bytes, String> {
         let request: ProbeRequest = payload::decode(request).map_err(|e| e.to_string())?;
-        let (filters, partitions) = (request.filters.len(), request.partitions.len());
+        let filters = request.filters.len();
+        let partitions = request.partitions.len();
         if filters > FILTERS_MAX || partitions > usize::from(self.groups.topology().partitions) {
             return Err(format!("a probe of {filters} filters in {partitions} partitions is too large"));
         }

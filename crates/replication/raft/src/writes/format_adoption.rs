@@ -172,7 +172,8 @@ async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8, missing:
     if groups.format_version_max() < version {
         return AdoptionError::FormatNotSupported(groups.me());
     }
-    let (begun, no_terms) = (Instant::now(), BTreeMap::new());
+    let begun = Instant::now();
+    let no_terms = BTreeMap::new();
     loop {
         let members = groups.cluster().replica.read().state.members().clone();
         let others = || members.iter().filter(|(node, _)| **node != groups.me());

@@ -17,7 +17,8 @@ async fn a_replica_that_applies_the_last_entry_late_learns_how_long_the_group_wa
     let append = (Kind::RaftAppend, GroupId::partition(PartitionId(0)));
     cluster.node(late).treat_calls(move |kind, group| ((kind, group) == append).then_some(Fault::Refused));
     cluster.node(other).replication.presence().claim(claim("device")).await.unwrap();
-    let (late_replica, other_replica) = (replica(late), replica(other));
+    let late_replica = replica(late);
+    let other_replica = replica(other);
     let claimed = other_replica.replica().now();
     eventually("the group has been idle", || other_replica.replica().now().since(claimed) >= IDLE_MS).await;
 

@@ -97,7 +97,8 @@ impl TestNode {
         self.mesh.shutdown().await;
         self.replication.shutdown().await;
         assert!(self.store.erase(group).await.unwrap());
-        let (topology, config) = (Topology::clone(&groups.topology()), groups.config().clone());
+        let topology = Topology::clone(&groups.topology());
+        let config = groups.config().clone();
         let store = self.store.clone().into();
         Replication::start(groups.me(), topology, store, self.mesh.clone(), Arc::new(NoConnections), config)
             .await

@@ -15,16 +15,19 @@ use std::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_connects_reaches_a_node_without_a_replica_in_few_calls() {
     const CLAIMS: usize = 100;
-    let (cluster, partition) = (Cluster::start(2, 1, 1).await, PartitionId(0));
+    let cluster = Cluster::start(2, 1, 1).await;
+    let partition = PartitionId(0);
     cluster.serve();
     let has_replica = |id: &u64| cluster.node(*id).replication.groups().hosted_partitions().contains_key(&partition);
     let holder = [1, 2].into_iter().find(has_replica).unwrap();
-    let (holder, reader) = (cluster.node(holder), &cluster.node(3 - holder).replication);
+    let reader = &cluster.node(3 - holder).replication;
+    let holder = cluster.node(holder);
     reader.follow_feeds(&[]);
     eventually("the reader follows the feed", || reader.feeds().cached_end(partition).is_some()).await;
     let start = reader.feeds().cached_end(partition).unwrap();
 
-    let (calls, began) = (Arc::new(AtomicU64::new(0)), Instant::now());
+    let calls = Arc::new(AtomicU64::new(0));
+    let began = Instant::now();
     let counted = calls.clone();
     holder.treat_calls(move |kind, _| {
         counted.fetch_add(u64::from(kind == Kind::ReadFeed), Ordering::Relaxed);
@@ -35,6 +38,7 @@ async fn a_burst_of_connects_reaches_a_node_without_a_replica_in_few_calls() {
     }
     let received = || reader.feeds().read_cached(partition, start, CLAIMS).map_or(0, |read| read.entries.len());
     eventually("every connect has arrived", || received() == CLAIMS).await;
-    let (calls, elapsed) = (calls.load(Ordering::Relaxed), began.elapsed());
+    let calls = calls.load(Ordering::Relaxed);
+    let elapsed = began.elapsed();
     assert!(u128::from(calls) <= elapsed.as_millis() / 50 + 2, "{calls} calls in {elapsed:?}");
 }

@@ -15,9 +15,13 @@ pub(crate) static METRICS: LazyLock<PrometheusHandle> =
 /// The encoded state of a cluster group that is not founded and yet has a partition placed: no rule makes it so.
 fn impossible() -> Vec<u8> {
     let empty = BTreeMap::<u64, u64>::new;
-    let (applied, time, facts) = (70_000_u64, 1000_u64, None::<()>);
+    let applied = 70_000_u64;
+    let time = 1000_u64;
+    let facts = None::<()>;
     let placement = BTreeMap::from([(PartitionId(0), vec![NodeId(1)])]);
-    let (users, policies, access_revision) = (empty(), Vec::<()>::new(), 0_u64);
+    let users = empty();
+    let policies = Vec::<()>::new();
+    let access_revision = 0_u64;
     let state = (applied, time, facts, empty(), empty(), placement, empty(), users, policies, access_revision);
     payload::encode(&state).unwrap()
 }

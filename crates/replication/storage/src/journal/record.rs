@@ -99,7 +99,8 @@ pub(crate) fn decode(address: RecordAddress, sealed: &[u8]) -> Result<(RecordHea
 /// Encodes a log entry as the body of a journal record. Unlike in sled, a large entry is never split into parts.
 pub(crate) fn encode_entry(group: GroupId, entry: &Entry) -> Result<EncodedEntry, String> {
     let body = encode_content(&entry.to_layout()).map_err(|error| error.to_string())?;
-    let (index, bytes) = (entry.log_id.index, body.len());
+    let index = entry.log_id.index;
+    let bytes = body.len();
     if bytes > ENTRY_BYTES_MAX {
         return Err(format!(
             "entry {index} of {group} has {bytes} bytes, which exceeds the limit of {ENTRY_BYTES_MAX}"

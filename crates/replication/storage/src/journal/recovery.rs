@@ -80,8 +80,10 @@ fn replay_segment(
     let damaged = |reason: String| StoreError::Journal { path: folder.segment_path(segment.number), reason };
     let file_bytes = segment.file.metadata().map_err(io)?.len();
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, &segment.file);
-    let (mut offset, mut end) = (0, 0);
-    let (mut sealed, mut values) = (Vec::new(), Vec::new());
+    let mut offset = 0;
+    let mut end = 0;
+    let mut sealed = Vec::new();
+    let mut values = Vec::new();
     while offset + LENGTH_BYTES as u64 <= file_bytes {
         let mut length = [0; LENGTH_BYTES];
         reader.read_exact(&mut length).map_err(io)?;
@@ -108,7 +110,9 @@ fn replay_segment(
                 }
                 contents.index.lock().commit(std::mem::take(&mut values), &commit.marks);
                 contents.log_metadata.extend(commit.marks);
-                (contents.sequence, contents.first_segment, end) = (commit.sequence, commit.first_segment, next);
+                contents.sequence = commit.sequence;
+                contents.first_segment = commit.first_segment;
+                end = next;
             }
             Err(RecordError::Envelope(EnvelopeError::Truncated | EnvelopeError::ChecksumMismatch)) => break,
             Err(error) => return Err(damaged(format!("invalid record at byte {offset}: {error}"))),

@@ -43,7 +43,8 @@ impl Journal {
     /// Reads the entries in `range`, up to `bytes_max` but at least one. A missing entry is an error. Blocks on disk
     /// I/O.
     pub(crate) fn read(&self, group: GroupId, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for index in range {
             let key = RecordKey { group, index, is_excerpt: false };
             let missing = || CorruptLog { group, index: Some(index), reason: "the entry is missing".to_owned() };

@@ -40,7 +40,8 @@ mod tests {
     #[test]
     fn only_a_segment_that_starts_with_a_small_write_is_padded_and_its_data_is_kept() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, segment) = (directory.path().join("db"), sled::Config::new().segment_size);
+        let path = directory.path().join("db");
+        let segment = sled::Config::new().segment_size;
         for (written, padded) in
             [(0, 0), (100, segment), (segment / 2, segment / 2), (segment, segment), (segment + 1, 2 * segment)]
         {

@@ -227,7 +227,8 @@ impl LogMetadata {
     /// Resets the log metadata, except for the vote and the `revision` counter. The counter must not fall below the
     /// value that the witness has recorded.
     pub(crate) fn erase(&mut self) {
-        (self.extent, self.committed) = (LogExtent::default(), None);
+        self.extent = LogExtent::default();
+        self.committed = None;
     }
 
     pub(crate) fn encode(&self, group: GroupId) -> Result<Vec<u8>, String> {

@@ -34,11 +34,13 @@ pub(super) fn encode(spool: u64, offset: u64, record: &[u8], bytes: &mut Vec<u8>
 pub fn decode_frames(spool: u64, mut offset: u64, mut bytes: &[u8]) -> Result<SpoolFrames, DamagedRecord> {
     let mut frames = SpoolFrames::default();
     while let Some((&[a, b, c, d, e, f, g, h], rest)) = bytes.split_first_chunk::<HEADER_BYTES>() {
-        let (length, stored) = (u32::from_le_bytes([a, b, c, d]) as usize, u32::from_le_bytes([e, f, g, h]));
+        let length = u32::from_le_bytes([a, b, c, d]) as usize;
+        let stored = u32::from_le_bytes([e, f, g, h]);
         match rest.split_at_checked(length) {
             Some((record, rest)) if length > 0 && checksum(spool, offset, record) == stored => {
                 frames.records.push(EncodedRecord(record.to_vec()));
-                (offset, bytes) = (offset + (HEADER_BYTES + length) as u64, rest);
+                offset = offset + (HEADER_BYTES + length) as u64;
+                bytes = rest;
             }
             None if length <= RECORD_BYTES_MAX => {
                 return Ok(SpoolFrames { next_bytes: HEADER_BYTES + length, ..frames });

@@ -173,7 +173,8 @@ fn parse_file_name(name: &str) -> Option<Segment> {
 fn split(offset: u64, length: usize) -> impl Iterator<Item = (u64, u64, Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
-        let (start, at) = (done, offset + done as u64);
+        let start = done;
+        let at = offset + done as u64;
         let within = at % SPOOL_SEGMENT_BYTES;
         done = length.min(start + (SPOOL_SEGMENT_BYTES - within) as usize);
         (start < length).then_some((at / SPOOL_SEGMENT_BYTES, within, start..done))

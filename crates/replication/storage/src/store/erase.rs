@@ -91,7 +91,8 @@ impl LogStore {
             let mut view = self.group.view();
             // If the queue is closed, the sender is dropped and the wait below returns an error.
             if self.push(WriteOpKind::Erase { done }, permit).is_ok() {
-                (view.extent, view.committed) = (LogExtent::default(), None);
+                view.extent = LogExtent::default();
+                view.committed = None;
                 view.cache.truncate(0);
                 view.truncations += 1;
             }
@@ -173,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_tombstone_of_format_7_keeps_its_bytes() {
-        let (group, last) = (GroupId(300), Some(LogId::new(CommittedLeaderId::new(7), 70_000)));
+        let group = GroupId(300);
+        let last = Some(LogId::new(CommittedLeaderId::new(7), 70_000));
         let written = encode(group, last).unwrap();
         let stored = rollcall_test_stored_bytes::stored_in(7, "tombstone", &[("a last entry", written.clone())]);
         assert_eq!(stored, std::slice::from_ref(&written));

@@ -56,7 +56,8 @@ fn runtime() -> tokio::runtime::Runtime {
 fn scene(killed: bool) -> Scene {
     let place = fast_directory();
     let live = place.path().join("live");
-    let (before, after) = (place.path().join("before"), place.path().join("after"));
+    let before = place.path().join("before");
+    let after = place.path().join("after");
     runtime().block_on(async {
         let directory = DataDirectory::open(&live).unwrap();
         directory.set_identity(ClusterId(77), NodeId(1), b"founding".to_vec()).unwrap();
@@ -155,7 +156,8 @@ impl Scene {
 
     /// Flips bytes and cuts at offsets; returns how many cases were refused and how many answered right.
     fn sweep(&self, file: &Path, offsets: impl Iterator<Item = u64>) -> (usize, usize) {
-        let (mut refused, mut right) = (0, 0);
+        let mut refused = 0;
+        let mut right = 0;
         for at in offsets {
             for harm in [Harm::Flip(at, 1 << (at % 8)), Harm::Cut(at)] {
                 match self.try_with(file, harm) {
@@ -253,7 +255,8 @@ fn multi_segment_corruption_never_returns_wrong_data() {
     let after = place.path().join("after");
     let length = fs::metadata(after.join("db/db")).unwrap().len();
     assert!(length > 2 << 20, "{length}");
-    let (mut refused, mut right) = (0, 0);
+    let mut refused = 0;
+    let mut right = 0;
     for case in 0..400 {
         let at = length * case / 400 + case * 7 % 97;
         let trial = fast_directory();

@@ -61,7 +61,8 @@ async fn an_erased_replica_keeps_only_its_vote_and_last_log_id_and_can_be_filled
 
 #[tokio::test]
 async fn an_interrupted_erasure_leaves_the_whole_replica_or_none_of_it() {
-    let (before, after) = (fast_directory(), fast_directory());
+    let before = fast_directory();
+    let after = fast_directory();
     let store = open(after.path());
     fill(&store, INBOXES).await;
     drop(store);

@@ -44,7 +44,8 @@ impl DeletedUsers {
     }
 
     pub(crate) fn record(&mut self, username: &str, now: WallTime) {
-        let (before, now) = (self.last_deletion(username), ClusterTime(now.unix_ms()));
+        let before = self.last_deletion(username);
+        let now = ClusterTime(now.unix_ms());
         if before.is_none()
             && self.0.len() >= DELETED_USERS_MAX
             && let Some(oldest) = self.0.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())

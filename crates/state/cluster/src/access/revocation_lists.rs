@@ -47,7 +47,8 @@ impl SerialSet {
     /// Returns the serials that are in exactly one of the sets.
     #[must_use]
     pub fn symmetric_difference(&self, other: &SerialSet) -> SerialSet {
-        let (mut result, mut rest) = (Vec::<Serial>::new(), self.sorted());
+        let mut result = Vec::<Serial>::new();
+        let mut rest = self.sorted();
         for serial in other.sorted() {
             // Successive lists are mostly equal, so the search is rarely needed.
             let found = if rest.first() == Some(serial) { Ok(0) } else { rest.binary_search(serial) };

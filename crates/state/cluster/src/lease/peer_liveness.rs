@@ -32,7 +32,8 @@ impl PeerLiveness {
             (node, (incarnation, known.map_or(since, |(_, known)| since.min(*known))))
         };
         self.unresponsive = unheard.into_iter().map(since).collect();
-        (self.reported_at, self.awaiting_first_report) = (Some(now), false);
+        self.reported_at = Some(now);
+        self.awaiting_first_report = false;
     }
 
     /// Starts waiting for the leader's first report of unresponsive nodes, unless one has already arrived.

@@ -143,7 +143,9 @@ impl LeaseTable {
             return LeaseDecision::Refused;
         }
         known.last_seen_at = known.last_seen_at.max(at);
-        (known.has_heartbeat, known.configured_lease_ms, known.process) = (true, configured_lease_ms, process);
+        known.has_heartbeat = true;
+        known.configured_lease_ms = configured_lease_ms;
+        known.process = process;
         let silence = state.silence_of(owner);
         match silence.number().max(known.proposed_silence) {
             number if number > silence.ended => LeaseDecision::MustEndSilence(number),

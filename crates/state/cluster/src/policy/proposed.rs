@@ -31,9 +31,11 @@ impl ProposedPolicies {
         let [old, new] = [current, &stored]
             .map(|list| list.iter().filter(|policy| policy.actions.contains(&Action::Pub)).collect::<Vec<_>>());
         let same_start = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
-        let (old, new) = (&old[same_start..], &new[same_start..]);
+        let old = &old[same_start..];
+        let new = &new[same_start..];
         let same_end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
-        let (old, new) = (old.split_at(old.len() - same_end), &new[..new.len() - same_end]);
+        let old = old.split_at(old.len() - same_end);
+        let new = &new[..new.len() - same_end];
         // A moved policy is at one end of the part that differs.
         let ends = [new.first(), new.last()].into_iter().flatten();
         let implied = current.is_empty().then(Policy::default_policy);

@@ -35,7 +35,8 @@ pub fn unreachable_policies(policies: &[Policy]) -> Vec<UnreachablePolicy> {
     let last_anonymous = entries.iter().rposition(|entry| entry.rule.is_for_anonymous);
     // Long lists have a policy per user or client id, and such policies need not be compared with each other.
     let mut reachable = BTreeMap::<_, Vec<usize>>::new();
-    let (mut unreachable, mut budget) = (Vec::new(), COMPARISONS_MAX);
+    let mut unreachable = Vec::new();
+    let mut budget = COMPARISONS_MAX;
     for (position, later) in entries.iter().enumerate() {
         let [user, id] = [&later.rule.username, &later.rule.client_id].map(|pattern| pattern.as_ref()?.as_literal());
         let keys = BTreeSet::from([(None, None), (user, None), (None, id), (user, id)]);

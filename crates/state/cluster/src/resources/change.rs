@@ -97,7 +97,8 @@ impl Resources {
         set.revision = set.revision.saturating_add(1);
         match change {
             ResourceChange::Put(ResourcePut { key, content, .. }) => {
-                let (tag, revision) = (tag(set.revision, now), set.revision);
+                let tag = tag(set.revision, now);
+                let revision = set.revision;
                 set.by_name.insert(key.name, StoredResource { content, tag, revision });
             }
             ResourceChange::Delete(key) => _ = set.by_name.remove(&key.name),

@@ -27,7 +27,8 @@ impl AccessState {
         if authority.active == active {
             return Ok(ClusterOutcome::Unchanged);
         }
-        (authority.active, authority.changed_at) = (active, now);
+        authority.active = active;
+        authority.changed_at = now;
         Ok(ClusterOutcome::Done)
     }
 
@@ -72,7 +73,8 @@ impl AccessState {
         if certificate.state == CertificateState::Revoked {
             return Err(ClusterRefusal::CertificateRevoked);
         }
-        (certificate.state, certificate.changed_at) = (state, now);
+        certificate.state = state;
+        certificate.changed_at = now;
         Ok(ClusterOutcome::Done)
     }
 

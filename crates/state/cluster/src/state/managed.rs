@@ -73,7 +73,8 @@ impl ClusterState {
         if !matches!(change, ManagedChange::Note { deed, .. } if deed != AuditAction::ConfirmBackup) {
             self.ensure_format_adopted(change.format_version())?;
         }
-        let (now, max) = (self.real_now(), self.policies_max());
+        let now = self.real_now();
+        let max = self.policies_max();
         match change {
             ManagedChange::PutUser(user) => {
                 self.users_mut().ensure_admin_remains(&user.username, Some(user.role))?;

@@ -147,7 +147,8 @@ mod tests {
     fn a_set_of_one_policy_equals_a_put() {
         for stored in ["a b", "a default_policy", "default_policy a"] {
             for policy in list("a new default_policy") {
-                let (mut state, policy) = (state(stored), Policy { qos: vec![1], ..policy });
+                let mut state = state(stored);
+                let policy = Policy { qos: vec![1], ..policy };
                 let predicted = merged(
                     &state.policies,
                     POLICIES_MAX,

@@ -99,7 +99,8 @@ fn has_only_bootstrap_data(access: &AccessState, resources: &Resources) -> bool 
 }
 
 fn complete(state: &mut ClusterState, backup: BackupId, accounts: u32) -> ChangeResult {
-    let (time, now) = (state.time, state.real_now());
+    let time = state.time;
+    let now = state.real_now();
     let restore = state.restore.as_mut().filter(|restore| restore.backup == backup);
     let restore = restore.ok_or(ClusterRefusal::OtherRestore)?;
     if restore.completed_at.is_some() {
@@ -117,7 +118,8 @@ fn complete(state: &mut ClusterState, backup: BackupId, accounts: u32) -> Change
         users.extend(admins.map(|user| (user.username.clone(), user.clone())));
     }
     let draining = std::mem::take(&mut state.access.draining);
-    (state.users, state.policies) = (users, policies);
+    state.users = users;
+    state.policies = policies;
     state.access = AccessState { draining, ..access };
     // No revision decreases, because a restore begins only in a cluster that never had a resource.
     state.resources = std::mem::take(&mut state.staged_resources);

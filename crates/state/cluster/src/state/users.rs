@@ -138,7 +138,8 @@ impl Users<'_> {
     pub(crate) fn apply_batch(&mut self, batch: UserBatch) -> ChangeResult {
         self.check_batch(&batch)?;
         let revision = *self.access_revision;
-        let (mut puts, mut deleted) = (Vec::new(), BTreeSet::new());
+        let mut puts = Vec::new();
+        let mut deleted = BTreeSet::new();
         for (_, change) in batch.0 {
             match change {
                 UserChange::Put(user, keys) => puts.push((user, keys)),

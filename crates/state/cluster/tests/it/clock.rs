@@ -168,7 +168,9 @@ proptest! {
         steps in proptest::collection::vec((0_u64..5_000, 0_u64..100_000), 1..40),
     ) {
         let mut clock = ClusterClock::new(ClusterTime(1), BootTime(0), ClusterTime(77));
-        let (mut now, mut last, mut applied) = (0, ClusterTime(0), ClusterTime(0));
+        let mut now = 0;
+        let mut last = ClusterTime(0);
+        let mut applied = ClusterTime(0);
         for (elapsed, time) in steps {
             now += elapsed;
             clock.record_applied(ClusterTime(time), BootTime(now));

@@ -208,7 +208,8 @@ impl Moment {
     fn propose(&mut self, proposals: impl IntoIterator<Item = Proposal>) {
         for proposal in proposals {
             // Of several proposals of one silence the last one tells of the longest: the others harm less.
-            let (term, is_silence) = (proposal.term, proposal.is_silence());
+            let term = proposal.term;
+            let is_silence = proposal.is_silence();
             self.proposals.retain(|earlier| !is_silence || earlier.term != term || !earlier.is_silence());
             self.proposals.push(proposal);
         }
@@ -449,7 +450,8 @@ impl Model for World {
                 moment.tick(1);
             }
             Step::Send(to) => {
-                let (incarnation, at) = (moment.lease.incarnation()?, moment.now);
+                let incarnation = moment.lease.incarnation()?;
+                let at = moment.now;
                 moment.heartbeats.push(Heartbeat::Sent { to, incarnation, at });
             }
             Step::Receive(which) => {

@@ -15,7 +15,8 @@ fn two_members() -> Cluster {
 }
 
 fn with_second_member(mut cluster: Cluster) -> Cluster {
-    let (name, addresses) = (NodeName("n2".to_owned()), NodeAddresses::default());
+    let name = NodeName("n2".to_owned());
+    let addresses = NodeAddresses::default();
     cluster.apply(ClusterChange::AddMember { name, directory: directory(2), addresses });
     cluster
 }

@@ -360,7 +360,8 @@ proptest! {
         let mut leader = 0;
         let mut lease = NodeLease::new(terms(lease_ms));
         lease.start_incarnation(FIRST);
-        let (mut lease_end, mut retired_at) = (None, None);
+        let mut lease_end = None;
+        let mut retired_at = None;
         while !happenings.is_empty() {
             let (now, happening) = happenings.remove(0);
             let read = |who: usize| leader_clocks[who].read(now);

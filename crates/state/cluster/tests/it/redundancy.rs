@@ -11,7 +11,8 @@ fn ids(ids: &[u64]) -> Vec<NodeId> {
 }
 
 fn add(cluster: &mut Cluster, number: u8) {
-    let (name, addresses) = (NodeName(format!("n{number}")), NodeAddresses::default());
+    let name = NodeName(format!("n{number}"));
+    let addresses = NodeAddresses::default();
     cluster.apply(ClusterChange::AddMember { name, directory: directory(number), addresses });
 }
 

@@ -148,7 +148,8 @@ fn a_used_resource_cannot_be_deleted_and_a_missing_one_cannot_be_used() {
 #[test]
 fn a_batch_takes_effect_entirely_or_not_at_all_and_has_one_audit_record() {
     let mut cluster = with_format_7();
-    let (user, used) = (ResourceChange::Put(resource("b", "1", &["a"])), ResourceChange::Put(resource("a", "1", &[])));
+    let user = ResourceChange::Put(resource("b", "1", &["a"]));
+    let used = ResourceChange::Put(resource("a", "1", &[]));
     let conditional = ResourceBatch(vec![(Condition::Always, used.clone()), (Condition::Present, user.clone())]);
     for (change, refusal) in [
         (batch([used.clone(), ResourceChange::Delete(key("x"))]), ClusterRefusal::UnknownResource),

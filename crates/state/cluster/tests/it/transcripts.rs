@@ -155,7 +155,8 @@ fn shown(state: &ClusterState, what: &str) -> String {
             let users: Vec<String> =
                 state.users().values().map(|u| format!("{} ({})", u.username, u.role.name())).collect();
             let policies: Vec<&str> = state.policies().iter().map(|p| p.name.as_str()).collect();
-            let (users, policies) = (users.join(", "), policies.join(", "));
+            let users = users.join(", ");
+            let policies = policies.join(", ");
             writeln!(text, "users: {users}; policies: {policies}; revision {}", state.access_revision()).unwrap();
         }
         _ => panic!("nothing to show of {what}"),

@@ -258,7 +258,8 @@ fn the_online_share_waits_for_its_duration_and_for_the_grace_period() {
 fn outdated_counts_cannot_clear_a_fleet_alert() {
     let mut world = World::with_rule(AlertCondition::OnlineShare { below_basis_points: 5000, for_s: 1 });
     world.connect("a");
-    let (healthy, read_at) = (world.state.summaries(None), world.clients.now);
+    let healthy = world.state.summaries(None);
+    let read_at = world.clients.now;
     world.disconnect("a", ConnectionLost);
     assert_eq!([world.after(1), world.after(1)], ["", "fleet raised"]);
     world.apply(world.state.evaluation(&healthy, read_at).unwrap());

@@ -113,7 +113,8 @@ fn a_pattern_that_matches_no_member_is_reported() {
 #[test]
 fn merged_pages_hold_each_item_once_even_if_long_ids_shorten_them() {
     for (limit, long_id) in [(7, "a.b".to_owned()), (1000, "x".repeat(60_000))] {
-        let (mut seen, mut after) = (Vec::<u128>::new(), None::<Cursor>);
+        let mut seen = Vec::<u128>::new();
+        let mut after = None::<Cursor>;
         loop {
             let mut page = Page::<u128>::for_merging(after.as_ref(), limit, 42 + seen.len() as u64);
             let mut parts = [Page::<u128>::new(after.clone(), limit), Page::new(after, limit)];

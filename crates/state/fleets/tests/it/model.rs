@@ -49,7 +49,8 @@ fn key(alert: &Alert) -> Key {
 impl Oracle {
     fn is_member(&self, world: &World, fleet: &str, client: &str) -> bool {
         let Some(Fleet { selector, .. }) = world.definitions.fleet(fleet) else { return false };
-        let (connection, identity) = (world.clients.connections.get(client), world.clients.identities.get(client));
+        let connection = world.clients.connections.get(client);
+        let identity = world.clients.identities.get(client);
         (connection.is_some() || identity.is_some())
             && !self.retired.contains(client)
             && selector.client_ids.iter().all(|it| client.starts_with(it.as_str().trim_end_matches('*')))
@@ -58,7 +59,8 @@ impl Oracle {
     }
 
     fn holds(&self, world: &World, rule: &AlertRule, key: &Key) -> bool {
-        let (now, is_open) = (world.clients.now.0, self.open.contains(key));
+        let now = world.clients.now.0;
+        let is_open = self.open.contains(key);
         match rule.condition {
             AlertCondition::Offline { for_s } => {
                 let ms = u64::from(for_s) * 1000;
@@ -83,9 +85,11 @@ impl Oracle {
     }
 
     fn step(&mut self, world: &mut World, random: &mut Random) {
-        let (client, name) = (random.pick(&CLIENTS), random.pick(&FLEETS));
+        let client = random.pick(&CLIENTS);
+        let name = random.pick(&FLEETS);
         let is_online = world.clients.connections.get(client).is_some_and(|it| it.ended.is_none());
-        let (now, exists) = (world.clients.now.0, world.definitions.fleet(name).is_some());
+        let now = world.clients.now.0;
+        let exists = world.definitions.fleet(name).is_some();
         match random.below(24) {
             0 => world.register(client, random.pick(&[None, Some("x"), Some("y")])),
             1 => {
@@ -213,7 +217,9 @@ impl Oracle {
 fn counts_lists_and_events_agree_with_a_naive_oracle() {
     let mut raised = 0;
     for seed in 0..40 {
-        let (mut world, mut oracle, mut random) = (World::with_rule(OFFLINE), Oracle::default(), Random(seed));
+        let mut world = World::with_rule(OFFLINE);
+        let mut oracle = Oracle::default();
+        let mut random = Random(seed);
         for step in 0..300 {
             let at = format!("seed {seed}, step {step}");
             oracle.step(&mut world, &mut random);

@@ -39,8 +39,10 @@ fn offline(order: DeviceOrder, after: Option<Cursor>) -> DeviceQuery {
 }
 
 fn traverse<Q: ListQuery>(world: &World, query: impl Fn(Option<Cursor>) -> Q) -> Vec<Q::Item> {
-    let (source, mut lookahead) = (Counting { world, reads: Cell::new(0) }, Lookahead::default());
-    let (mut items, mut after) = (Vec::new(), None::<Cursor>);
+    let source = Counting { world, reads: Cell::new(0) };
+    let mut lookahead = Lookahead::default();
+    let mut items = Vec::new();
+    let mut after = None::<Cursor>;
     loop {
         // As with several partitions, the merged page ends before this partition's part.
         let mut page = Page::<Q::Item>::new(None, 1);

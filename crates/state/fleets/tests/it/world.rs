@@ -114,7 +114,8 @@ impl World {
 
     pub(crate) fn connect_as(&mut self, client: &str, user: &'static str, node: u64) {
         self.last_epoch += 1;
-        let (client_id, since) = (id(client), self.clients.now);
+        let client_id = id(client);
+        let since = self.clients.now;
         let new = Connection { user, epoch: Epoch(self.last_epoch), owner: owner(node), since, ended: None };
         let old = self.clients.connections.insert(client_id.clone(), new).filter(|old| old.ended.is_none());
         let old = old.map(|old| Connection { since, ended: Some(DisconnectReason::Takeovered), ..old });
@@ -154,10 +155,12 @@ impl World {
     /// Returns a report about the last connection, which has published nothing.
     pub(crate) fn report(&mut self, client: &str, activity: impl FnOnce(Epoch) -> Activity) -> ActivityBatch {
         let Connection { epoch, owner, since, .. } = self.clients.connections[client];
-        let (client_id, activity) = (id(client), activity(epoch));
+        let client_id = id(client);
+        let activity = activity(epoch);
         let reports = vec![ActivityReport { client_id, since_ms: since.0, has_published: false, activity }];
         self.last_batch += 1;
-        let (number, revision) = (self.last_batch, self.definitions.revision);
+        let number = self.last_batch;
+        let revision = self.definitions.revision;
         ActivityBatch { owner, number, revision, sent_at_ms: self.clients.now.0, reports }
     }
 

@@ -14,7 +14,8 @@ fn id(text: &str) -> ClientId {
 
 fn update(key: u8) -> IdentityUpdate {
     let key = KeyUpdate::Initial([key; 32].into());
-    let (primary_key, secondary_key) = (key.clone(), key);
+    let primary_key = key.clone();
+    let secondary_key = key;
     IdentityUpdate { only_if: Precondition::None, enabled: None, primary_key, secondary_key, properties: None }
 }
 

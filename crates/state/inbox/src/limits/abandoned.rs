@@ -14,7 +14,8 @@ const ABANDONED_AFTER_MS: u64 = 3_600_000;
 impl Budget<'_> {
     /// Returns the group's usage above which this inbox has only its even share.
     pub(crate) fn pool_bytes_for(&self, inbox: &Inbox) -> u64 {
-        let (pool, used) = (self.pool_bytes(), self.group_bytes());
+        let pool = self.pool_bytes();
+        let used = self.group_bytes();
         let is_abandoned = self.stored.has_format_8()
             && used > pool / 2
             && self.is_long_offline(inbox)
@@ -38,7 +39,8 @@ impl Budget<'_> {
 
     /// A device's wildcard filter either names the device, or is the same for many devices.
     fn is_backend_subscription(&self, inbox: &Inbox, subscription: &StoredSubscription) -> bool {
-        let (filter, names) = (subscription.filter(), [inbox.client_id.as_str(), inbox.login.username()]);
+        let filter = subscription.filter();
+        let names = [inbox.client_id.as_str(), inbox.login.username()];
         let names_client = || filter.split('/').any(|level| !level.is_empty() && names.contains(&level));
         subscription.is_shared() || filter.contains(['+', '#']) && !names_client() && !self.is_common_filter(filter)
     }

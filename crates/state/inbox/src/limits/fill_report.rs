@@ -46,12 +46,15 @@ impl Fill {
 impl Budget<'_> {
     pub(crate) fn fill_report(&self, max: usize) -> FillReport {
         let fills = |inbox: &Inbox| {
-            let (limits, (messages, bytes)) = (self.limits_of(inbox), inbox.usage());
+            let limits = self.limits_of(inbox);
+            let (messages, bytes) = inbox.usage();
             [Fill { used: messages, limit: limits.messages.into() }, Fill { used: bytes, limit: limits.bytes }]
         };
         let describe = |inbox: &Inbox| {
-            let ([messages, bytes], is_connected) = (fills(inbox), inbox.connection.is_some());
-            let (client_id, username) = (inbox.client_id.clone(), inbox.login.username().to_owned());
+            let [messages, bytes] = fills(inbox);
+            let is_connected = inbox.connection.is_some();
+            let client_id = inbox.client_id.clone();
+            let username = inbox.login.username().to_owned();
             QueueFill { client_id, username, is_connected, messages, bytes }
         };
         let inboxes = self.stored.inboxes.all().filter_map(|slot| self.stored.inboxes.get(slot));

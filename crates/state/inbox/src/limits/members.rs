@@ -89,7 +89,8 @@ impl Budget<'_> {
     /// count toward some group's byte limit, so this group's limit applies only if the client is offline and cannot
     /// consume them.
     pub(crate) fn transfer_capacity(&self, inbox: &Inbox) -> Capacity {
-        let (limits, (messages, bytes)) = (self.limits_of(inbox), inbox.usage());
+        let limits = self.limits_of(inbox);
+        let (messages, bytes) = inbox.usage();
         let (unreported, bytes_max) = match inbox.connection {
             Some(_) => (UNREPORTED_MAX, limits.bytes),
             None => (0, limits.bytes.min(self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool())))),

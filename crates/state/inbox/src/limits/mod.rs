@@ -227,7 +227,8 @@ impl Budget<'_> {
     }
 
     fn is_far_from_full(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
-        let (free, (messages, bytes)) = (self.transfer_capacity(inbox), inbox.usage());
+        let free = self.transfer_capacity(inbox);
+        let (messages, bytes) = inbox.usage();
         let bytes = bytes + u64::from(delivery.bytes);
         free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.free_in_pool_for(inbox) > bytes
     }
@@ -242,7 +243,8 @@ impl Budget<'_> {
         };
         let fill_of = |inbox: &Inbox| fill_under(inbox, Allowance::Normal);
         let fullest = |topic: &str, passed: &[ConditionId]| {
-            let (mut fullest, recipients) = (FillLevel::Low, self.recipients_if_restricted(topic, passed));
+            let mut fullest = FillLevel::Low;
+            let recipients = self.recipients_if_restricted(topic, passed);
             let fill_of = |inbox: &Inbox| fill_under(inbox, self.allowance(inbox, topic, recipients));
             self.filters.for_each_plain_match(topic, passed, self.stored.index, |slot, options| {
                 fullest = fullest.max(self.stored.eligible_inbox(slot, options).map_or(FillLevel::Low, fill_of));
@@ -266,7 +268,8 @@ impl Budget<'_> {
     }
 
     pub(crate) fn has_capacity(&self, inbox: &Inbox, delivery: &Delivery, allowance: Allowance) -> bool {
-        let (limits, (messages, bytes)) = (self.limits_under(inbox, allowance), inbox.usage());
+        let limits = self.limits_under(inbox, allowance);
+        let (messages, bytes) = inbox.usage();
         let cost = u64::from(delivery.bytes) + DELIVERY_BYTES;
         // A connected client may exceed its share of the group's byte limit by one message, so that a client that keeps
         // up can also receive large messages.
@@ -281,7 +284,8 @@ impl Budget<'_> {
     /// Returns true if a retained message may be copied into the inbox now. Retained messages can wait, so they must
     /// leave capacity for live messages, even under the lower limits of an offline client.
     pub(crate) fn has_capacity_for_retained(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
-        let (limits, (messages, bytes)) = (self.limits_of(inbox), inbox.usage());
+        let limits = self.limits_of(inbox);
+        let (messages, bytes) = inbox.usage();
         let bytes = bytes + u64::from(delivery.bytes);
         let weight = bytes + DELIVERY_BYTES * messages;
         let in_lower_half = messages < u64::from(limits.messages / 2)
@@ -310,7 +314,8 @@ impl Budget<'_> {
     }
 
     fn fill_pressure(&self, inbox: &Inbox, allowance: Allowance) -> u32 {
-        let (limits, (messages, bytes)) = (self.limits_under(inbox, allowance), inbox.usage());
+        let limits = self.limits_under(inbox, allowance);
+        let (messages, bytes) = inbox.usage();
         upper_half_permille(messages, u64::from(limits.messages) + UNREPORTED_MAX)
             .max(upper_half_permille(bytes, limits.bytes))
             .max(self.pressure_of_group(inbox, bytes + DELIVERY_BYTES * messages))

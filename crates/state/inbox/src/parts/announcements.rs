@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn routes_beyond_the_limit_stay_unconfirmed() {
-        let (mut announcements, last) = (Announcements::default(), UNCONFIRMED_ROUTES_MAX as u64 + 1);
+        let mut announcements = Announcements::default();
+        let last = UNCONFIRMED_ROUTES_MAX as u64 + 1;
         for index in 1..=last {
             announcements.record(&Route { filter: index.to_string(), count: 1, offline: false }, LogIndex(index));
         }

@@ -28,7 +28,8 @@ fn low_bits(count: u32, bits: u64) -> u64 {
 impl Bits {
     /// Appends the lowest `count` bits of `bits`. All higher bits must be 0.
     pub(crate) fn push(&mut self, count: u32, bits: u64) {
-        let (word, offset) = (self.len / 64, (self.len % 64) as u32);
+        let word = self.len / 64;
+        let offset = (self.len % 64) as u32;
         self.len += count as usize;
         if self.len > self.words.len() * 64 {
             self.grow();
@@ -126,9 +127,11 @@ mod tests {
             numbers in prop::collection::vec((any::<u64>(), prop_oneof![Just(0), Just(64), 0..=64_u32]), 0..200),
         ) {
             let numbers: Vec<_> = numbers.into_iter().map(|(bits, count)| low_bits(count, bits)).collect();
-            let (mut bits, mut width) = (Bits::default(), Width::default());
+            let mut bits = Bits::default();
+            let mut width = Width::default();
             numbers.iter().for_each(|number| bits.push_number(&mut width, *number));
-            let (mut reader, mut width) = (bits.reader(0), Width::default());
+            let mut reader = bits.reader(0);
+            let mut width = Width::default();
             for number in numbers {
                 prop_assert_eq!(reader.read_number(&mut width), number);
             }

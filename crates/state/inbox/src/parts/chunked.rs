@@ -36,7 +36,8 @@ struct Summary {
 impl Chunk {
     fn push(&mut self, delivery: &Delivery) {
         if self.messages.len() == 0 {
-            (self.first_number, self.summary) = (delivery.number, Some(Summary::default()));
+            self.first_number = delivery.number;
+            self.summary = Some(Summary::default());
         }
         self.last_number = delivery.number;
         self.messages.push(delivery);
@@ -132,7 +133,8 @@ impl ChunkedQueue {
         selects: impl Fn(&Delivery) -> bool,
         mut reserve: impl FnMut(&Delivery) -> bool,
     ) -> Vec<Delivery> {
-        let (mut taken, mut has_capacity) = (Vec::new(), true);
+        let mut taken = Vec::new();
+        let mut has_capacity = true;
         self.chunks.retain_mut(|chunk| {
             if has_capacity && chunk.representatives(sent).any(|one| selects(&one)) {
                 for one in std::mem::take(chunk).messages.iter() {
@@ -156,13 +158,16 @@ mod tests {
     use std::{cell::Cell, num::NonZeroU64};
 
     fn delivery(number: u64, expires_at: u64, shared: Option<&Arc<str>>) -> Delivery {
-        let (expires_at, labels) = (NonZeroU64::new(expires_at), Labels::of(&[], shared));
+        let expires_at = NonZeroU64::new(expires_at);
+        let labels = Labels::of(&[], shared);
         Delivery { number, bytes: 1, expires_at, labels, exactly_once: number % 3 == 1, ..Delivery::default() }
     }
 
     #[test]
     fn removing_a_few_messages_from_a_long_queue_examines_only_a_few() {
-        let (mut queue, jobs, examined) = (Queue::default(), Arc::from("jobs"), Cell::new(0));
+        let mut queue = Queue::default();
+        let jobs = Arc::from("jobs");
+        let examined = Cell::new(0);
         (0..100_000).for_each(|number| queue.push(delivery(number, number + 1, Some(&jobs))));
         let counting = |result| {
             examined.set(examined.get() + 1);
@@ -180,7 +185,9 @@ mod tests {
             steps in prop::collection::vec((0..1500_u64, 0..9_u64, 0..4_u8, 0..4000_u64), 1..10),
             sent in prop_oneof![Just(0), 0..2000_u64],
         ) {
-            let (mut queue, mut list, jobs) = (Queue::default(), Vec::new(), Arc::from("jobs"));
+            let mut queue = Queue::default();
+            let mut list = Vec::new();
+            let jobs = Arc::from("jobs");
             for (count, time, action, number) in steps {
                 for offset in 0..count {
                     let new = delivery(queue.next(), time + offset % 2, (time % 3 == 1).then_some(&jobs));

@@ -202,7 +202,9 @@ impl Predictor {
         }
         self.count = self.count.saturating_add(1);
         self.next_number = delivery.number.wrapping_add(1);
-        (self.flags, self.index, self.bytes) = (flags, delivery.index.0, delivery.bytes);
+        self.flags = flags;
+        self.index = delivery.index.0;
+        self.bytes = delivery.bytes;
     }
 }
 
@@ -229,7 +231,8 @@ mod tests {
         fn removing_from_the_front_between_pushes_leaves_the_rest(
             steps in prop::collection::vec((delivery(), any::<bool>()), 0..60),
         ) {
-            let (mut dense, mut plain) = (DenseQueue::default(), std::collections::VecDeque::new());
+            let mut dense = DenseQueue::default();
+            let mut plain = std::collections::VecDeque::new();
             for (delivery, removes) in steps {
                 dense.push(&delivery);
                 plain.push_back(delivery);

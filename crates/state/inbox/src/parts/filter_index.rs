@@ -63,7 +63,8 @@ pub(crate) type IndexedSubscription<'a> = (&'a StoredSubscription, Option<NodeId
 
 impl FilterIndex {
     pub(crate) fn with_seed(seed: u64) -> FilterIndex {
-        let (plain, shared) = (FilterTable::with_seed(seed), SubscriptionTable::with_seed(seed));
+        let plain = FilterTable::with_seed(seed);
+        let shared = SubscriptionTable::with_seed(seed);
         FilterIndex { plain, shared, conditional: ConditionIndex::with_seed(seed), ..FilterIndex::default() }
     }
 

@@ -54,7 +54,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_nonzero_counts_are_listed_by_node(steps in prop::collection::vec((0..3_usize, -1..2_i32), 0..40)) {
-            let (mut counts, mut model) = (NodeCounts::default(), [0_u32; 3]);
+            let mut counts = NodeCounts::default();
+            let mut model = [0_u32; 3];
             for (node, step) in steps {
                 counts.adjust(NodeId(node as u64), step);
                 model[node] = model[node].saturating_add_signed(step);

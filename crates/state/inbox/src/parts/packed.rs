@@ -51,7 +51,8 @@ impl PackedDeliveries {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Delivery> {
-        let (mut rest, mut numbers) = (self.bytes.iter().copied(), [0_u64; 6]);
+        let mut rest = self.bytes.iter().copied();
+        let mut numbers = [0_u64; 6];
         (0..self.len as u64).map_while(move |position| {
             let first = rest.next()?;
             for (bit, number) in numbers.iter_mut().enumerate() {

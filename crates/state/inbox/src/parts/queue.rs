@@ -165,7 +165,8 @@ impl Queue {
 
     pub(crate) fn pack(&mut self) {
         let Storage::Unpacked(open) = &mut self.storage else { return };
-        let (head, tail) = (std::mem::take(&mut open.head).into_iter(), open.tail.take());
+        let head = std::mem::take(&mut open.head).into_iter();
+        let tail = open.tail.take();
         self.storage = match tail {
             Some(mut chunks) => {
                 chunks.prepend(head);

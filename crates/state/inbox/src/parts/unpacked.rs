@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_long_queue_behaves_like_a_list_across_reconnects() {
-        let (mut queue, mut list) = (Queue::default(), VecDeque::new());
+        let mut queue = Queue::default();
+        let mut list = VecDeque::new();
         for (added, position, acknowledged) in [(40_000, 5, 1), (10, 20_000, 700), (0, 9000, 30_000), (9000, 0, 0)] {
             queue.unpack();
             for _ in 0..added {

@@ -82,7 +82,8 @@ impl Queues {
 
     /// Removes as many of a shared subscription's messages from its offline members as fit in `capacity`.
     fn take_from_offline(&mut self, stored: &mut Snapshot, filter: &Arc<str>, mut capacity: Capacity) -> Vec<Delivery> {
-        let (offline, mut taken) = (self.offline_backlogs.get(filter).into_iter().flatten(), Vec::new());
+        let offline = self.offline_backlogs.get(filter).into_iter().flatten();
+        let mut taken = Vec::new();
         let selects = |one: &Delivery| one.shared() == Some(filter);
         for slot in offline.take(capacity.messages as usize).copied().collect::<Vec<Slot>>() {
             if capacity.is_empty() {

@@ -46,7 +46,8 @@ impl Coverage {
                 } else if !self.is_recording && self.heartbeat_ms > 0 {
                     self.add(CoverageGap { from_ms: self.heartbeat_ms, to_ms, is_outage: false });
                 }
-                (self.heartbeat_ms, self.is_recording) = (to_ms, is_recording);
+                self.heartbeat_ms = to_ms;
+                self.is_recording = is_recording;
             }
         }
     }
@@ -57,7 +58,8 @@ impl Coverage {
             && let Some(oldest) = self.gaps.pop_front()
             && let Some(next) = self.gaps.front_mut()
         {
-            let (from_ms, to_ms) = (oldest.from_ms.min(next.from_ms), oldest.to_ms.max(next.to_ms));
+            let from_ms = oldest.from_ms.min(next.from_ms);
+            let to_ms = oldest.to_ms.max(next.to_ms);
             *next = CoverageGap { from_ms, to_ms, is_outage: false };
         }
     }

@@ -356,10 +356,12 @@ impl Spools {
     /// Returns the command that removes the oldest blocks of a history until it fits this size, if there are any.
     #[must_use]
     pub fn trim(&self, id: &SpoolId, bytes_max: u64) -> Option<Advance> {
-        let (spool, blocks) = (self.by_id.get(id)?, self.blocks.get(id)?);
+        let spool = self.by_id.get(id)?;
+        let blocks = self.blocks.get(id)?;
         let fits = |block: &&Block| spool.tail.offset - block.start.offset <= bytes_max;
         let to = blocks.iter().find(fits).map_or(spool.tail, |block| block.start);
-        let (number, from) = (spool.number, spool.head);
+        let number = spool.number;
+        let from = spool.head;
         (to != from).then(|| Advance { spool: id.clone(), number, from, to, moved: Vec::new() })
     }
 }

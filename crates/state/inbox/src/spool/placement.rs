@@ -67,13 +67,15 @@ impl Placement {
         // of them as old, and one that gains publishers counts all as new. Either keeps the order of each publisher.
         let loses_publishers = self.pinned == Some(group) || pinned.is_some_and(|other| other != group);
         let position = if loses_publishers { spools.main.tail } else { self.end_before(revision) };
-        let (released, has_retries) = (self.released, spools.retries.pending_records() > 0);
+        let released = self.released;
+        let has_retries = spools.retries.pending_records() > 0;
         self.cuts.retain(|cut| cut.0 > released || cut.1.sequence > spools.main.head.sequence || has_retries);
         if self.cuts.len() == CUTS_MAX {
             self.cuts.remove(0);
         }
         self.cuts.push((revision, position));
-        (self.pinned, self.revision) = (pinned, revision);
+        self.pinned = pinned;
+        self.revision = revision;
     }
 }
 

@@ -276,7 +276,8 @@ impl InboxState {
         if allowance == Allowance::Restricted && self.budget().has_capacity(inbox, new, Allowance::Normal) {
             return false;
         }
-        let (sent, bytes_before) = (inbox.sent_upper_bound(true), inbox.queue.bytes());
+        let sent = inbox.sent_upper_bound(true);
+        let bytes_before = inbox.queue.bytes();
         // Prefer to drop messages numbered `sent` or higher. The connection may already have read earlier ones, and
         // would deliver them although they count as dropped.
         let remove_one = |inbox: &mut Inbox| {

@@ -45,7 +45,9 @@ impl InboxState {
         }
         inbox.sent_below = inbox.sent_upper_bound(self.stored.policy.is_some());
         inbox.queue.unpack();
-        (inbox.epoch, inbox.node, inbox.expiry_s) = (attach.epoch, owner.node, attach.expiry_s);
+        inbox.epoch = attach.epoch;
+        inbox.node = owner.node;
+        inbox.expiry_s = attach.expiry_s;
         if inbox.login.identity() != attach.identity {
             inbox.login = login();
         }

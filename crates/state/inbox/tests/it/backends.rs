@@ -37,7 +37,8 @@ fn set_limits(revision: u64) -> InboxMaintenance {
 
 #[test]
 fn a_publish_is_unmatched_only_without_a_subscriber_and_from_format_8_on() {
-    let (mut world, publish) = (world(500, u64::MAX), |topic| Operation::Publish(sized(topic, 100)));
+    let mut world = world(500, u64::MAX);
+    let publish = |topic| Operation::Publish(sized(topic, 100));
     offline(&mut world, "car", "full");
     world.publish_times(10, sized("full", 100));
     assert_eq!(world.operate(publish("full")), Outcome::Queued(EnqueueResult::default()));
@@ -47,7 +48,8 @@ fn a_publish_is_unmatched_only_without_a_subscriber_and_from_format_8_on() {
 
 #[test]
 fn limits_per_user_reach_offline_sessions_and_an_older_revision_is_ignored() {
-    let (mut world, names) = (world(500, u64::MAX), ["backend", "car-1", "other"]);
+    let mut world = world(500, u64::MAX);
+    let names = ["backend", "car-1", "other"];
     names.iter().for_each(|name| offline(&mut world, name, "t"));
     world.publish_times(3, sized("t", 100));
     world.housekeep(set_limits(5));

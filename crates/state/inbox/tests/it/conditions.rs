@@ -233,7 +233,8 @@ fn a_full_queue_affects_only_the_messages_that_pass_its_condition() {
 #[test]
 fn commands_need_format_7_only_if_they_have_a_condition_or_subscribe_an_offline_session() {
     for condition in [None, Some(HOT)] {
-        let (mut world, publish) = (World::default(), passing("a", condition.as_slice()));
+        let mut world = World::default();
+        let publish = passing("a", condition.as_slice());
         let other_groups = vec![(InboxGroup(3), publish.to.clone())];
         let relayed = Operation::Accept {
             attachment: Attachment(1),

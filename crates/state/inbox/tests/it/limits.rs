@@ -81,7 +81,8 @@ fn only_a_progressing_reader_causes_backpressure() {
 #[test]
 fn a_congested_subscriber_is_slow_until_it_stalls_or_disconnects() {
     let is_slow = |world: &mut World, topic: &str, client_id: &str| {
-        let (topics, clients) = (vec![topic.to_owned()], vec![client(client_id)]);
+        let topics = vec![topic.to_owned()];
+        let clients = vec![client(client_id)];
         let audience = rollcall_inbox::Audience { topics, clients, stalled_after_ms: 10_000 };
         world.answer(Query::SlowSubscriber(Box::new(audience)))
             == InboxQueryResponse::SlowSubscriber(Some(client("car")))
@@ -115,8 +116,8 @@ fn a_topic_is_congested_by_its_subscriber_or_by_the_client_that_it_addresses() {
         client_id: client("car"),
         pressure: 500,
     });
-    let (query, expected) =
-        (Query::CongestedTopics(Box::new(query)), InboxQueryResponse::CongestedTopics(expected.into()));
+    let query = Query::CongestedTopics(Box::new(query));
+    let expected = InboxQueryResponse::CongestedTopics(expected.into());
     assert_eq!(world.answer(query.clone()), expected);
     world.now = ClusterTime(5000);
     world.detach(car, 0, u32::MAX);
@@ -129,11 +130,13 @@ fn a_topic_is_congested_by_its_subscriber_or_by_the_client_that_it_addresses() {
 #[test]
 fn a_backlog_is_returned_if_it_is_congested_or_its_client_is_listed() {
     let backlogs = |world: &mut World, client_id: &str| {
-        let (topics, clients) = (vec!["t".to_owned()], vec![client(client_id)]);
+        let topics = vec!["t".to_owned()];
+        let clients = vec![client(client_id)];
         world.answer(Query::Backlogs(Box::new(rollcall_inbox::Audience { topics, clients, stalled_after_ms: 10_000 })))
     };
     let of_car = |messages: u64, is_congested: bool| {
-        let (bytes, client_id) = (100 * messages, client("car"));
+        let bytes = 100 * messages;
+        let client_id = client("car");
         InboxQueryResponse::Backlogs(vec![rollcall_inbox::ClientBacklog { messages, bytes, client_id, is_congested }])
     };
     let mut world = World::limited(1000, 2000, u64::MAX);

@@ -74,14 +74,18 @@ impl Session {
         self.queue.retain(|copy| copy.number >= line.finished_below && !line.finished.contains(&copy.number));
         for copy in self.queue.iter_mut().filter(|copy| copy.qos == ExactlyOnce && line.received.contains(&copy.number))
         {
-            (copy.message, copy.shared, copy.expires_in_ms, copy.retain) = (None, None, None, false);
+            copy.message = None;
+            copy.shared = None;
+            copy.expires_in_ms = None;
+            copy.retain = false;
             copy.subscription_ids.clear();
         }
     }
 
     pub(crate) fn detach(&mut self, sent: u64, ends_at: u64) {
         if self.node.take().is_some() {
-            (self.sent, self.ends_at) = (sent.clamp(self.sent, self.next), ends_at);
+            self.sent = sent.clamp(self.sent, self.next);
+            self.ends_at = ends_at;
         }
     }
 
@@ -100,7 +104,8 @@ impl Naive {
         }
         let session = self.sessions.entry(attach.client_id.clone()).or_default();
         session.detach(u64::MAX, 0);
-        (session.began, session.node) = (attach.session, Some(node));
+        session.began = attach.session;
+        session.node = Some(node);
         resumed
     }
 

@@ -108,7 +108,8 @@ fn an_overflow_is_reported_once_and_again_after_the_queue_was_empty() {
 #[test]
 fn a_limit_that_is_lowered_below_the_backlog_stops_only_the_long_queues() {
     let mut world = World::default().with_policy(QueuePolicy::DropNewest);
-    let (car, _) = (world.subscriber("car", "large"), world.subscriber("reader", "t"));
+    let car = world.subscriber("car", "large");
+    let _ = world.subscriber("reader", "t");
     world.detach(car, 0, 10);
     world.publish_times(10, publish("large", &"x".repeat(10_000), AtLeastOnce));
     world.housekeep(InboxMaintenance::SetLimits(InboxLimits { group_bytes: 20_000, ..InboxLimits::default() }));

@@ -164,7 +164,8 @@ fn the_encoding_of_pattern_routes_is_stable() {
 const DEVICES: usize = FOLD_THRESHOLD + 4;
 
 fn change(world: &mut World, devices: &mut [Attachment], kind: u8, number: usize) {
-    let (attachment, filter) = (devices[number], own_filter(number));
+    let attachment = devices[number];
+    let filter = own_filter(number);
     let suspensions = |suspend, resume| Operation::ChangeSuspensions(attachment, SuspensionChange { suspend, resume });
     match kind {
         0 => world.subscribe(attachment, subscription(&filter, AtMostOnce)),
@@ -218,7 +219,8 @@ proptest! {
             table.contains(filter) || (*filter == own_filter(*number) && table.contains(&pattern()))
         };
         for (kind, number) in changes {
-            let (index, before) = (world.index(), routed_subscriptions(&world));
+            let index = world.index();
+            let before = routed_subscriptions(&world);
             change(&mut world, &mut devices, kind, number);
             let after = routed_subscriptions(&world);
             for route in world.state.route_changes(index, usize::MAX).unwrap().routes {

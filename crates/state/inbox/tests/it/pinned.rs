@@ -133,7 +133,8 @@ fn pinned_appends_keep_their_bytes_and_need_format_8() {
 
 #[test]
 fn a_move_holds_newer_records_until_it_is_released_and_keeps_its_bytes() {
-    let (mut world, group) = (world(), rollcall_types::InboxGroup(0));
+    let mut world = world();
+    let group = rollcall_types::InboxGroup(0);
     let apply = |world: &mut World, change| {
         world.housekeep(InboxMaintenance::Spool(SpoolChange::Placement("out".into(), change).into()));
         world.state.spools().placement("out").unwrap().clone()

@@ -60,13 +60,16 @@ fn qos(die: u32) -> QoS {
 impl Pair {
     fn act(&mut self, (kind, who, [a, b, c, d, e]): Event) {
         let Pair { world, naive, attachments, .. } = self;
-        let (client_id, attachment, epoch) = (client(CLIENTS[who]), attachments[who], world.index().0);
+        let client_id = client(CLIENTS[who]);
+        let attachment = attachments[who];
+        let epoch = world.index().0;
         let filter = FILTERS[a as usize % FILTERS.len()];
         world.node = NodeId(u64::from(e % 2));
         match (kind, naive.sessions.get_mut(&client_id).filter(|session| session.node.is_some())) {
             (Kind::Attach, _) => {
                 let attach = Attach { session: Epoch((a == 0).into()), ..connection(CLIENTS[who], epoch) };
-                let (resumed, found) = (naive.attach(&attach, world.node), world.attach(attach));
+                let resumed = naive.attach(&attach, world.node);
+                let found = world.attach(attach);
                 let session = &naive.sessions[&client_id];
                 assert_eq!((found.resumed, found.sent_below, found.next), (resumed, session.sent, session.next));
                 assert!(found.subscriptions.iter().eq(session.subscriptions.values()));
@@ -89,7 +92,9 @@ impl Pair {
                 naive.end(&client_id);
             }
             (Kind::Subscribe, Some(session)) => {
-                let (no_local, retain_as_published, subscription_id) = (c < 4, d < 6, NonZeroU32::new(e / 4));
+                let no_local = c < 4;
+                let retain_as_published = d < 6;
+                let subscription_id = NonZeroU32::new(e / 4);
                 let new =
                     Subscription { no_local, retain_as_published, subscription_id, ..subscription(filter, qos(b)) };
                 world.subscribe(attachment, new.clone());
@@ -104,9 +109,11 @@ impl Pair {
                     let mut one =
                         publish(["t", "jobs", "t/u"][die as usize % 3], &format!("{epoch}.{ordinal}"), qos(die));
                     let message = Arc::make_mut(&mut one.message);
-                    (message.retain, message.properties.expiry_s) = (c < 6, (d < 6).then_some(d));
+                    message.retain = c < 6;
+                    message.properties.expiry_s = (d < 6).then_some(d);
                     if message.topic == "jobs" {
-                        (one.to.shared, one.to.choice) = (vec![JOBS.into()], MemberChoice::ByHash(epoch));
+                        one.to.shared = vec![JOBS.into()];
+                        one.to.choice = MemberChoice::ByHash(epoch);
                     }
                     one.publisher = Some((client_id.clone(), Epoch(epoch)));
                     naive.publish(&one);
@@ -141,7 +148,8 @@ impl Pair {
 
     /// Acts, and follows the changes as a node does.
     fn follow(&mut self, event: Event) {
-        let (before, attachments) = (self.world.index(), self.attachments);
+        let before = self.world.index();
+        let attachments = self.attachments;
         let nodes = CLIENTS.map(|name| self.naive.sessions.get(name).and_then(|session| session.node));
         let end_of = |world: &World, attachment| {
             let ask = InboxReadRequest {
@@ -175,7 +183,8 @@ impl Pair {
     }
 
     fn compare(&self) {
-        let (naive, state) = (&self.naive, &self.world.state);
+        let naive = &self.naive;
+        let state = &self.world.state;
         for (client_id, session) in &naive.sessions {
             let mut queue = session.queue.clone();
             queue.iter_mut().flat_map(|copy| &mut copy.expires_in_ms).for_each(|at| *at = at.saturating_sub(naive.now));
@@ -185,7 +194,8 @@ impl Pair {
 
         let all = || naive.sessions.values().flat_map(|session| &session.queue).chain(&naive.orphans);
         let away: Vec<&Session> = naive.sessions.values().filter(|session| session.node.is_none()).collect();
-        let (sessions, messages) = (naive.sessions.len() as u64, all().count() as u64);
+        let sessions = naive.sessions.len() as u64;
+        let messages = all().count() as u64;
         let needed_bytes: u64 = distinct(all()).values().sum();
         let counts = InboxStats {
             sessions,
@@ -214,7 +224,8 @@ fn distinct<'a>(copies: impl IntoIterator<Item = &'a FullCopy>) -> BTreeMap<&'a 
 
 /// What the naive rules leave out, with no regard for what a node would say when.
 fn anything(world: &mut World, attachment: &mut Attachment, (kind, who, [a, b, c, ..]): Event) {
-    let (name, epoch) = (CLIENTS[who], world.index().0);
+    let name = CLIENTS[who];
+    let epoch = world.index().0;
     let one = Publish { id: c.into(), ..if b < 6 { expiring(job("j", qos(c)), b) } else { retained("t", "r") } };
     let messages = vec![(b.into(), None), (c.into(), Some(direct("i", c.into())))];
     let import = Import { messages, sent_below: a.into(), awaiting_pubrel: vec![], is_last: a < 5 };
@@ -280,7 +291,8 @@ proptest! {
         policy in prop::sample::select(vec![QueuePolicy::DropNewest, QueuePolicy::DropOldest, QueuePolicy::Reject]),
         format_7_from in 0..80_usize,
     ) {
-        let (mut world, mut attachments) = (World::limited(6, 2000, 7000), [Attachment(0); 3]);
+        let mut world = World::limited(6, 2000, 7000);
+        let mut attachments = [Attachment(0); 3];
         for (count, event) in events.into_iter().enumerate() {
             if count == format_7_from {
                 world.housekeep(InboxMaintenance::SetPolicy(policy));

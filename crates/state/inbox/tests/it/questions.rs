@@ -29,7 +29,8 @@ fn a_follower_never_rewinds_and_sees_gaps_caused_by_a_snapshot() {
     world.publish(publish("t", "a", AtLeastOnce));
     world.state = world.reloaded();
     world.subscriber("van", "u");
-    let (state, through) = (&world.state, LogIndex(99));
+    let state = &world.state;
+    let through = LogIndex(99);
     assert_eq!(state.changes_after(world.node, through), ChangedAttachments { through, attachments: Some(vec![]) });
     assert_eq!(state.route_changes(through, 1), Some(RouteChanges { through, routes: vec![] }));
     assert_eq!([2, 3].map(|after| state.changes_after(world.node, LogIndex(after)).attachments), [None, Some(vec![])]);

@@ -101,7 +101,8 @@ fn the_queries_for_the_coverage_and_a_slow_subscriber_keep_their_bytes() {
 
 #[test]
 fn the_advance_over_expired_records_keeps_its_bytes() {
-    let (from, to) = (SpoolPosition::default(), SpoolPosition { sequence: 3, offset: 300 });
+    let from = SpoolPosition::default();
+    let to = SpoolPosition { sequence: 3, offset: 300 };
     let advance = Advance { spool: SpoolId::Sink("out".into()), number: 1, from, to, moved: Vec::new() };
     hold_in(8, "advance-expired", &[("change", SpoolChange::AdvanceExpired(advance, 2))]);
 }
@@ -117,8 +118,10 @@ fn a_sink_gets_a_scan_when_it_loses_both_events_or_gains_the_second() {
 
 #[test]
 fn the_next_leader_detects_a_rule_change_from_the_stored_history() {
-    let (mut world, mut to) = (world(), RuleHistory::default());
-    let (sinks, none) = (BTreeSet::from([Arc::<str>::from("out")]), BTreeSet::new());
+    let mut world = world();
+    let mut to = RuleHistory::default();
+    let sinks = BTreeSet::from([Arc::<str>::from("out")]);
+    let none = BTreeSet::new();
     to.observe(&sinks, &sinks);
     let store = SpoolChange::RuleHistory { from: RuleHistory::default(), to };
     assert!(change(&mut world, store.clone()));
@@ -134,7 +137,8 @@ fn the_next_leader_detects_a_rule_change_from_the_stored_history() {
 
 #[test]
 fn an_initial_load_is_requested_once_for_each_fingerprint_and_again_for_a_recreated_sink() {
-    let (mut world, load) = (world(), |fingerprint| SpoolChange::InitialLoad("out".into(), fingerprint));
+    let mut world = world();
+    let load = |fingerprint| SpoolChange::InitialLoad("out".into(), fingerprint);
     let applied = [Some(1), Some(1), Some(2), None, None, Some(2)].map(|one| change(&mut world, load(one)));
     assert_eq!(applied, [true, false, true, true, false, true]);
     assert!(!update(&mut world, Some(load(Some(2))), ResyncAction::RequestAll));

@@ -26,13 +26,15 @@ fn long_filters_end_a_step_early_and_the_next_step_continues() {
         world.subscriber(&format!("c{number}"), &"t".repeat(60_000));
     }
     let mut ranking = Ranking::new(Window::new(false, None, 100));
-    let (mut after, mut steps) = (None::<rollcall_types::ClientId>, 0);
+    let mut after = None::<rollcall_types::ClientId>;
+    let mut steps = 0;
     while steps == 0 || after.is_some() {
         let search = Box::new((SubscriptionSearch::default(), ranking.window().clone()));
         let response = world.answer(Query::SearchSubscriptions(search, after));
         let InboxQueryResponse::FoundSubscriptions(found, resume) = response else { panic!("expected subscriptions") };
         ranking.merge(found);
-        (after, steps) = (resume, steps + 1);
+        after = resume;
+        steps = steps + 1;
     }
     let page = ranking.into_page();
     assert_eq!((page.rows.len(), page.total, steps), (12, 12, 2));

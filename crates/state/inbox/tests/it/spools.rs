@@ -145,7 +145,8 @@ fn a_range_of_a_feed_is_exported_once() {
 
 #[test]
 fn a_history_is_searched_and_trimmed_by_time() {
-    let (mut world, id) = (world(), SpoolId::MessageHistory);
+    let mut world = world();
+    let id = SpoolId::MessageHistory;
     for minute in [0, 1, 20, 40] {
         world.operate(exports(export("ab", id.clone(), minute * MINUTE_MS), 1, None));
     }
@@ -204,7 +205,8 @@ fn counts_after(step: SpoolChange, world: &mut World) -> [u64; 4] {
 #[test]
 fn a_deferred_record_counts_once_however_often_it_moves() {
     let texts = ["a", "b", "c", "d", "e", "f"];
-    let (mut world, failing) = (with_records(&texts), &texts[..4]);
+    let mut world = with_records(&texts);
+    let failing = &texts[..4];
     let defer = deferring(advance(&world, sink(), &texts[..5], &[]), 0, failing);
     assert_eq!(counts_after(defer, &mut world), [1, 0, 0, 5]);
     assert_eq!(SinkSpools::of(world.state.spools().all(), "out").oldest("out").0, retries());
@@ -273,7 +275,8 @@ fn retry_spools_need_format_8_and_keep_their_bytes() {
 
 #[test]
 fn the_dead_letters_of_a_source_return_to_it_and_are_removed_with_it() {
-    let (source, dead) = (SpoolId::Source("in".into()), SpoolId::SourceDeadLetters("in".into()));
+    let source = SpoolId::Source("in".into());
+    let dead = SpoolId::SourceDeadLetters("in".into());
     let append = SpoolChange::Append { spool: dead.clone(), records: vec![record("a"), record("b")], dropped: 3 };
     hold_in(8, "source-dead-letters", &[("change", append.clone())]);
     let mut world = world();
@@ -282,7 +285,8 @@ fn the_dead_letters_of_a_source_return_to_it_and_are_removed_with_it() {
     assert!(change(&mut world, retry));
     assert!(world.log.iter().rev().take(2).all(|entry| entry.steps[0].needs_format_8()));
     assert!(world.state.snapshot().sections().unwrap().needs_format_8());
-    let (queued, kept) = (spool(&world, &source), spool(&world, &dead));
+    let queued = spool(&world, &source);
+    let kept = spool(&world, &dead);
     assert_eq!((queued.pending_records(), queued.moved, kept.pending_records(), kept.dropped), (1, 0, 1, 3));
     assert!(change(&mut world, SpoolChange::Remove { spool: source, tail: queued.tail }));
     assert!(world.state.spools().all().is_empty());

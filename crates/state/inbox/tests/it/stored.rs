@@ -11,7 +11,8 @@ const VERSION: u8 = 6;
 /// Has every kind of step and outcome, and leaves something in every part of the state.
 fn history() -> World {
     let mut world = World::limited(3, 1 << 20, 0);
-    (world.now, world.node) = (ClusterTime(1_700_000_000_123), NodeId(1));
+    world.now = ClusterTime(1_700_000_000_123);
+    world.node = NodeId(1);
     world.operate(Operation::Attach(connection("car", 1).into()));
     world.housekeep(InboxMaintenance::SetLimits(InboxLimits { messages: 3, bytes: 1 << 20, group_bytes: 1 << 30 }));
     world.housekeep(restore(0, "saved"));
@@ -112,7 +113,8 @@ fn query_and_response_encoding_is_stable() {
 #[test]
 fn a_snapshot_is_unaffected_by_later_writes() {
     let mut world = history();
-    let (snapshot, bytes) = (world.state.snapshot(), encode(&world.state));
+    let snapshot = world.state.snapshot();
+    let bytes = encode(&world.state);
     world.fence();
     assert_ne!(encode(&world.state), bytes);
     assert_eq!(encode(&snapshot), bytes);

@@ -21,7 +21,8 @@ fn transfer(messages: u64, from_offline: bool) -> InboxMaintenance {
 /// The take that the relay to the target proposes.
 fn relayed(source: &World) -> InboxMaintenance {
     let items = source.items(Reader::Group(TARGET));
-    let (from, until) = (items[0].number, items[items.len() - 1].number + 1);
+    let from = items[0].number;
+    let until = items[items.len() - 1].number + 1;
     let publish = |item: Item<LogPosition>| Publish {
         message: source.message(item.message.unwrap()),
         publisher: None,
@@ -44,7 +45,8 @@ fn source() -> World {
 
 #[test]
 fn a_transfer_moves_only_what_the_target_can_take_and_repeats_change_nothing() {
-    let (mut source, mut target) = (source(), World::default().with_policy(QueuePolicy::DropNewest));
+    let mut source = source();
+    let mut target = World::default().with_policy(QueuePolicy::DropNewest);
     target.subscriber("online", JOBS);
     for _ in 0..2 {
         source.housekeep(transfer(2, true));
@@ -55,7 +57,8 @@ fn a_transfer_moves_only_what_the_target_can_take_and_repeats_change_nothing() {
 
 #[test]
 fn transferred_messages_without_a_member_are_parked_whatever_the_limits() {
-    let (mut source, mut target) = (source(), World::limited(1, 1 << 20, 0).with_policy(QueuePolicy::DropNewest));
+    let mut source = source();
+    let mut target = World::limited(1, 1 << 20, 0).with_policy(QueuePolicy::DropNewest);
     source.housekeep(transfer(9, true));
     target.housekeep(relayed(&source));
     assert_eq!(target.text(Reader::Parked(JOBS.into())), "0:a 1:b 2:c");

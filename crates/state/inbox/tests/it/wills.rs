@@ -25,7 +25,8 @@ fn a_reissued_will_is_queued_once_from_format_8() {
 
 #[test]
 fn a_shared_subscription_counts_only_the_copy_that_a_member_accepted() {
-    let (mut world, copy) = (format_8(), Publish { id: WILL_ID_TAG, ..job("a", ExactlyOnce) });
+    let mut world = format_8();
+    let copy = Publish { id: WILL_ID_TAG, ..job("a", ExactlyOnce) };
     assert_eq!(world.publish(copy.clone()).unserved.len(), 1);
     world.subscriber("one", JOBS);
     world.subscriber("two", JOBS);

@@ -50,7 +50,8 @@ impl World {
     }
 
     pub(crate) fn apply(&mut self, steps: Vec<Step>) -> Vec<StepOutcome> {
-        let (mut other, command) = (self.reloaded(), Command { now: self.now, steps });
+        let mut other = self.reloaded();
+        let command = Command { now: self.now, steps };
         let index = LogIndex(self.index().0 + 1);
         let outcomes = self.state.apply(index, &command);
         assert_eq!(other.apply(index, &command), outcomes);
@@ -175,7 +176,8 @@ pub(crate) fn client(name: &str) -> ClientId {
 
 /// To the session that began under epoch 1.
 pub(crate) fn connection(name: &str, epoch: u64) -> Attach {
-    let (client_id, username) = (client(name), "user".into());
+    let client_id = client(name);
+    let username = "user".into();
     Attach {
         client_id,
         epoch: Epoch(epoch),
@@ -273,7 +275,9 @@ pub(crate) fn restore(number: u64, name: &str) -> InboxMaintenance {
         subscription_ids: vec![NonZeroU32::MIN],
         shared: None,
     };
-    let (node, expires_in_ms, subscriptions) = (NodeId(4), 5000, vec![subscription("t", AtLeastOnce)]);
+    let node = NodeId(4);
+    let expires_in_ms = 5000;
+    let subscriptions = vec![subscription("t", AtLeastOnce)];
     let sessions =
         vec![RestoredSession { client_id, username, identity, epoch, node, expiry_s, expires_in_ms, subscriptions }];
     InboxMaintenance::Restore(

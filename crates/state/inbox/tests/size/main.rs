@@ -60,7 +60,8 @@ impl Group {
             let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
             let operations = rest.by_ref().take(OPERATIONS_OF_A_BATCH).collect();
             let steps = vec![Step::Batch(Batch { owner, number: OperationNumber(self.index), operations })];
-            let (command, began) = (Command { now: ClusterTime(self.index), steps }, Instant::now());
+            let command = Command { now: ClusterTime(self.index), steps };
+            let began = Instant::now();
             self.state.apply(LogIndex(self.index), &command);
             self.busy += began.elapsed();
         }
@@ -71,7 +72,8 @@ impl Group {
         self.operate((0..topics).map(|n| {
             let (n, bytes) = traffic(n, round);
             let n = n % topics;
-            let (topic, payload) = (format!("fleet/{n}"), vec![0; bytes as usize]);
+            let topic = format!("fleet/{n}");
+            let payload = vec![0; bytes as usize];
             let message = Message {
                 topic,
                 payload,
@@ -87,15 +89,19 @@ impl Group {
 }
 
 fn attach(n: u64, epoch: u64) -> Operation {
-    let (client_id, username) = (ClientId::new(&format!("car-{n}")).unwrap(), "fleet".into());
-    let (epoch, session, identity) = (Epoch(epoch), Epoch(1), vec![0; 8]);
+    let client_id = ClientId::new(&format!("car-{n}")).unwrap();
+    let username = "fleet".into();
+    let epoch = Epoch(epoch);
+    let session = Epoch(1);
+    let identity = vec![0; 8];
     Operation::Attach(
         Attach { client_id, epoch, session, username, identity, expiry_s: 60, expects_import: false }.into(),
     )
 }
 
 fn subscribe(n: u64, topics: u64) -> Operation {
-    let (filter, qos) = (format!("fleet/{}", n % topics), QoS::AtLeastOnce);
+    let filter = format!("fleet/{}", n % topics);
+    let qos = QoS::AtLeastOnce;
     let one = Subscription {
         filter,
         qos,
@@ -134,10 +140,13 @@ fn away(topics: u64, traffic: Traffic, bytes_max: u64) -> Group {
 
 fn print_snapshot(state: &InboxState) {
     let began = Instant::now();
-    let (snapshot, taken) = (state.snapshot(), began.elapsed());
-    let (bytes, written) = (encode(&snapshot), began.elapsed() - taken);
+    let snapshot = state.snapshot();
+    let taken = began.elapsed();
+    let bytes = encode(&snapshot);
+    let written = began.elapsed() - taken;
     let began = Instant::now();
-    let (read, loaded) = (decode::<InboxState>(&bytes), began.elapsed());
+    let read = decode::<InboxState>(&bytes);
+    let loaded = began.elapsed();
     assert_eq!(read.counts(), state.counts());
     let bytes = bytes.len() as u64 / SESSIONS;
     println!("snapshot: {bytes} bytes a session, taken in {taken:?}, written in {written:?}, loaded in {loaded:?}");

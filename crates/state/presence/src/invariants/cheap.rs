@@ -50,7 +50,8 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
             format!("feed entry {} is out of order after {previous:?}", entry.position)
         })?;
         previous = Some(entry.position);
-        let (id, at) = (&entry.client_id, entry.position);
+        let id = &entry.client_id;
+        let at = entry.position;
         match entry.transition {
             Transition::Connected => {
                 claims = claims.saturating_add(1);
@@ -93,7 +94,8 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
 
 /// Checks one feed entry against its client's current record, which may be newer than the entry.
 fn check_against_record(entry: &FeedEntry, state: &PartitionState) -> Result<(), Violation> {
-    let (id, at) = (&entry.client_id, entry.position);
+    let id = &entry.client_id;
+    let at = entry.position;
     // A missing client record was either deleted after a disconnect or lost through a bug. The separate check of the
     // counters detects a lost record.
     let Some(record) = state.record(id.as_str()) else { return Ok(()) };

@@ -11,7 +11,8 @@ pub fn one_owner_per_client(state: &PartitionState) -> Result<(), Violation> {
     const NAME: &str = "one_owner_per_client";
     let mut holding: BTreeMap<&ClientId, &FeedEntry> = BTreeMap::new();
     for entry in &state.feed().entries {
-        let (id, at) = (&entry.client_id, entry.position);
+        let id = &entry.client_id;
+        let at = entry.position;
         match entry.transition {
             Transition::Connected => {
                 let still = holding.insert(id, entry);

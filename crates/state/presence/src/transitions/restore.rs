@@ -116,7 +116,8 @@ impl PartitionState {
         let ahead = Epoch(last_epoch.0.saturating_add(RESTORED_EPOCHS_SKIPPED));
         self.last_epoch = self.last_epoch.max(ahead);
         for RestoredClient { client_id, mut record, will } in clients {
-            let (epoch, owner) = (record.epoch, record.owner);
+            let epoch = record.epoch;
+            let owner = record.owner;
             let Presence::Offline { at, will_due, .. } = &mut record.presence else { continue };
             let at = *at;
             if let Some(due) = self.records.get(client_id.as_str()).and_then(|before| before.will_due()) {

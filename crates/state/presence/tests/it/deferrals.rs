@@ -24,7 +24,8 @@ fn encoded(kind: ClaimKind, with_history: bool, exempt: Option<&[Owner]>) -> Ope
 #[test]
 fn a_claim_is_encoded_as_the_oldest_operation_that_can_store_it() {
     use ClaimKind::{Guarded, Plain, Session};
-    let (a, exempt) = (|| Box::new(details("a")), [owner(3, 1)]);
+    let a = || Box::new(details("a"));
+    let exempt = [owner(3, 1)];
     for ignored in [None, Some(exempt.as_slice())] {
         assert_eq!(encoded(Plain, false, ignored), Operation::Claim(a()));
         assert_eq!(encoded(Guarded, false, ignored), Operation::GuardedClaim(a()));
@@ -77,7 +78,8 @@ fn a_retry_distinguishes_a_deferred_claim_from_a_revoked_one() {
 #[test]
 fn since_format_9_a_connection_without_a_will_defers_a_claim() {
     let claim = |exempt: Owner| {
-        let (details, defer_except) = (Box::new(details("a")), Some([exempt].into()));
+        let details = Box::new(details("a"));
+        let defer_except = Some([exempt].into());
         Claim { details, kind: ClaimKind::Session, with_history: false, defer_except, defer_without_will: true }
             .encode()
     };

@@ -102,7 +102,8 @@ impl Naive {
         let made = self.claims.len();
         let outcome = self.decide(owner, number, operation);
         if let Some(new) = self.claims.get_mut(made) {
-            (new.asked, new.resumed) = (true, resumed);
+            new.asked = true;
+            new.resumed = resumed;
         }
         let Outcome::Claimed { epoch, displaced } = outcome else { return outcome };
         Outcome::SessionClaimed { epoch, displaced, session: self.session(id) }
@@ -284,7 +285,9 @@ impl Naive {
         {
             claim.will_due = Some(now + 1000 * u64::from(delay_s).min(u64::from(claim.details.session_expiry_s)));
         }
-        let (id, held, facts) = (claim.details.client_id.clone(), (claim.epoch, claim.owner), claim.facts.clone());
+        let id = claim.details.client_id.clone();
+        let held = (claim.epoch, claim.owner);
+        let facts = claim.facts.clone();
         self.tell(&id, held, Transition::Disconnected(reason), Some(&facts));
     }
 
@@ -292,7 +295,9 @@ impl Naive {
         let claim = &mut self.claims[at];
         claim.will_due = None;
         let will = Box::new(claim.details.will.clone().unwrap());
-        let (id, epoch, owner) = (claim.details.client_id.clone(), claim.epoch, claim.owner);
+        let id = claim.details.client_id.clone();
+        let epoch = claim.epoch;
+        let owner = claim.owner;
         self.tell(&id, (epoch, owner), Transition::WillDue(will), None);
     }
 

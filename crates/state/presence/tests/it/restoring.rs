@@ -15,7 +15,8 @@ fn old() -> World {
     let at = owner(2, 5);
     let with_will = |id: &str, delay_s| {
         let mut claimed = details(id);
-        (claimed.session_expiry_s, claimed.will) = (3_600, Some(will(id, delay_s)));
+        claimed.session_expiry_s = 3_600;
+        claimed.will = Some(will(id, delay_s));
         Operation::Claim(Box::new(claimed))
     };
     old.operate(at, with_will("online", 0));
@@ -90,8 +91,11 @@ fn the_invariant_checkpoint_resets_after_an_epoch_jump() {
 }
 
 fn inbox(id: &str, epoch: u64) -> MaintenanceStep {
-    let (claimed, node) = (details(id), owner(2, 5).node);
-    let (client_id, username, epoch) = (claimed.client_id, claimed.username, Epoch(epoch));
+    let claimed = details(id);
+    let node = owner(2, 5).node;
+    let client_id = claimed.client_id;
+    let username = claimed.username;
+    let epoch = Epoch(epoch);
     MaintenanceStep::AdoptInbox(Box::new(RestoredInbox {
         client_id,
         username,

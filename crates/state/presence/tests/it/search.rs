@@ -8,11 +8,13 @@ use rollcall_types::{ClusterTime, DisconnectReason, OperationNumber};
 /// Returns the first three ids, the total and the number of steps.
 fn find(world: &World, search: &ClientSearch) -> (String, u64, usize) {
     let mut ranking = Ranking::new(Window::new(false, None, 3));
-    let (mut after, mut steps) = (None::<rollcall_types::ClientId>, 0);
+    let mut after = None::<rollcall_types::ClientId>;
+    let mut steps = 0;
     while steps == 0 || after.is_some() {
         let (found, resume) = world.state.clients().search(search, ranking.window(), after.as_ref());
         ranking.merge(found);
-        (after, steps) = (resume, steps + 1);
+        after = resume;
+        steps = steps + 1;
     }
     let page = ranking.into_page();
     let ids: Vec<&str> = page.rows.iter().map(|row| row.summary.client_id.as_str()).collect();
@@ -25,7 +27,8 @@ fn each_criterion_and_order_applies() {
     for (id, username, peer) in [("a", "Zoe", "10.0.0.10:1"), ("b", "", "[::1]:1"), ("c", "Bob", "[::ffff:10.0.0.9]:1")]
     {
         let mut details = details(id);
-        (details.username, details.peer) = (username.into(), peer.into());
+        details.username = username.into();
+        details.peer = peer.into();
         world.operate(owner(1, 1), Operation::Claim(Box::new(details)));
     }
     world.now = 2000;

@@ -31,7 +31,8 @@ fn a_session_outlives_its_node_and_record_retention_until_it_expires() {
 
 #[test]
 fn a_restored_session_continues_under_epoch_0() {
-    let (mut old, mut new) = (World::new(100), World::new(100));
+    let mut old = World::new(100);
+    let mut new = World::new(100);
     assert_eq!(session(&mut old, 1, "a"), 1);
     let (last_epoch, clients) = old.state.into_restored(0);
     new.state.restore(last_epoch, clients.collect());

@@ -328,7 +328,8 @@ fn the_format_1_snapshot_is_still_readable() {
             .map(|(id, record)| format!("{} {}", write_record(id.as_str(), Some(record)), write_facts(record)))
             .collect();
         views.extend(write_summary(state, &[owner(1, 1), owner(2, 1), owner(2, 2), owner(3, 4)]));
-        let (dropped, feed) = (state.feed().after(None, 1).unwrap_err().last_dropped, state.feed());
+        let dropped = state.feed().after(None, 1).unwrap_err().last_dropped;
+        let feed = state.feed();
         views.extend(feed.after(Some(dropped), 100).unwrap().iter().map(|entry| write_entry(entry)));
         views
     };

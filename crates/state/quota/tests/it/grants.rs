@@ -181,7 +181,8 @@ proptest! {
         let mut world = World::new(4);
         steps.into_iter().for_each(|step| world.step(step));
         for (node, demand) in world.nodes.iter_mut().zip(&demands) {
-            (node.demand, node.dead) = (*demand, false);
+            node.demand = *demand;
+            node.dead = false;
         }
         world.round();
         (0..3).for_each(|_| world.round());

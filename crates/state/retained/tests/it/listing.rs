@@ -9,7 +9,8 @@ const ALL: TopicSelection<'static> = TopicSelection { filter: "#", prefix: "" };
 
 /// The last partition replies as an earlier release does.
 fn merged(partitions: &[RetainedState; 3], selection: TopicSelection<'_>, limits: PageLimits) -> Vec<String> {
-    let (mut found, mut from) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut from = None;
     loop {
         let mut page = RetainedListing::default();
         let [first, second, last] = partitions;
@@ -30,7 +31,8 @@ fn merged(partitions: &[RetainedState; 3], selection: TopicSelection<'_>, limits
 #[test]
 fn merged_pages_have_each_topic_once_and_in_order() {
     let spread = [["a", "a/2", "a/3/x", "c"], ["$x", "a!", "a/1", "b/1"], ["a/", "a/4", "ab", "b/1/x"]];
-    let (partitions, whole) = (spread.map(|topics| keeping(&topics)), keeping(spread.as_flattened()));
+    let partitions = spread.map(|topics| keeping(&topics));
+    let whole = keeping(spread.as_flattened());
     for (filter, prefix) in [("#", ""), ("#", "a"), ("#", "a/"), ("+/+", ""), ("+/+/x", "b"), ("c", ""), ("#", "a\0")] {
         let mut expected = topics(&whole, filter, 0);
         expected.retain(|topic| topic.starts_with(prefix));
@@ -52,7 +54,8 @@ fn an_expired_message_is_not_counted() {
 
 #[test]
 fn the_origin_is_listed_and_restored_but_neither_delivered_nor_charged() {
-    let (mut state, mut stored) = (RetainedState::default(), batch(1, 1, 1, &[message("t", "t")]));
+    let mut state = RetainedState::default();
+    let mut stored = batch(1, 1, 1, &[message("t", "t")]);
     stored.operations[0].set_origin(7, &"é ".repeat(200));
     apply(&mut state, 0, NO_LIMITS, stored);
     assert_eq!(state.matching("t", None, NOW, WIDE).messages, [message("t", "t")]);

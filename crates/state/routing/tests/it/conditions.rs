@@ -39,7 +39,8 @@ fn groups(routes: &PeerRoutes, passed: &[&str]) -> Vec<String> {
 
 /// A peer's routes, and another node's copy of them.
 fn pair() -> (OwnRoutes, PeerRoutes) {
-    let (mut own, mut routes) = (OwnRoutes::new(), PeerRoutes::new());
+    let mut own = OwnRoutes::new();
+    let mut routes = PeerRoutes::new();
     own.begin_empty(Incarnation(1));
     routes.set_peers(&[(PEER, Some(Incarnation(1)))].into());
     assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::InSync);

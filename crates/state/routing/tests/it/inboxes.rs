@@ -12,7 +12,8 @@ const INBOXES: Destination = Destination::Inboxes(InboxGroup(2));
 
 /// A peer's routes, and what another node knows of them.
 pub(crate) fn pair() -> (OwnRoutes, PeerRoutes) {
-    let (mut own, mut routes) = (OwnRoutes::new(), PeerRoutes::new());
+    let mut own = OwnRoutes::new();
+    let mut routes = PeerRoutes::new();
     own.begin_empty(Incarnation(1));
     routes.set_peers(&[(PEER, Some(Incarnation(1)))].into());
     assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::InSync);
@@ -21,7 +22,8 @@ pub(crate) fn pair() -> (OwnRoutes, PeerRoutes) {
 
 /// How many of sixty messages each home gets.
 fn chosen(routes: &PeerRoutes, qos: QoS) -> BTreeMap<Destination, u32> {
-    let (mut chosen, draw) = (BTreeMap::new(), SelectionInput { random: 0, client_hash: 0 });
+    let mut chosen = BTreeMap::new();
+    let draw = SelectionInput { random: 0, client_hash: 0 };
     for home in (0..60).filter_map(|_| routes.choose(SHARED, qos, Choice::RoundRobin, draw, &BTreeSet::new())) {
         *chosen.entry(home).or_default() += 1;
     }
@@ -91,7 +93,9 @@ fn without_inboxes_the_digest_is_the_same_in_every_release() {
 
 #[test]
 fn qos_0_messages_go_to_an_inbox_group_only_while_its_route_has_an_offline_subscriber() {
-    let (mut routes, group, index) = (PeerRoutes::new(), InboxGroup(2), rollcall_types::LogIndex(7));
+    let mut routes = PeerRoutes::new();
+    let group = InboxGroup(2);
+    let index = rollcall_types::LogIndex(7);
     routes.set_inbox_index(group, index);
     for (count, offline) in [(1, false), (1, true), (1, false), (1, true), (0, false)] {
         routes.set_inbox_route(group, "a/#", count, offline);

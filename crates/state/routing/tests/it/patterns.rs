@@ -64,7 +64,8 @@ fn a_topic_names_each_client_once_with_the_announcers_for_its_qos() {
 #[test]
 fn snapshots_digests_and_fences_cover_patterns() {
     let (mut own, mut routes) = pair();
-    let (first, second) = (key("1", "a/1"), key("1", "b/1"));
+    let first = key("1", "a/1");
+    let second = key("1", "b/1");
     own.add(&first, false);
     own.add(&second, false);
     assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::NeedsSnapshot);

@@ -65,7 +65,8 @@ fn alive(incarnation: u64) -> BTreeMap<NodeId, Option<Incarnation>> {
 proptest! {
     #[test]
     fn tables_converge_whatever_is_lost_repeated_or_reordered(steps in vec(step(), 0..80)) {
-        let (mut own, mut incarnation) = (OwnRoutes::new(), 1);
+        let mut own = OwnRoutes::new();
+        let mut incarnation = 1;
         own.begin_empty(Incarnation(incarnation));
         let mut model = BTreeMap::<&str, u32>::new();
         let mut routes = PeerRoutes::new();

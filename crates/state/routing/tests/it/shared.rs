@@ -60,8 +60,8 @@ proptest! {
 
 #[test]
 fn hash_selection_is_independent_of_local_member_ids() {
-    let (here, there) =
-        (group(&BTreeMap::from([(1, 2), (2, 1), (3, 3)])), group(&BTreeMap::from([(0, 3), (7, 1), (8, 2)])));
+    let here = group(&BTreeMap::from([(1, 2), (2, 1), (3, 3)]));
+    let there = group(&BTreeMap::from([(0, 3), (7, 1), (8, 2)]));
     let others = |member: &u8| match *member {
         0 => 3,
         7 => 2,

@@ -30,7 +30,8 @@ struct Exchange {
 
 impl Authentication {
     pub(crate) fn new(method: String, data: Vec<u8>, request: &ConnectRequest) -> Self {
-        let (client_id, username) = (request.client_id.clone(), request.username.clone());
+        let client_id = request.client_id.clone();
+        let username = request.username.clone();
         Authentication { start: AuthExchangeStart { method, data, client_id, username }, exchange: None }
     }
 

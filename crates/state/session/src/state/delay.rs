@@ -44,10 +44,12 @@ impl DelayProbe {
             self.previous_ms = u32::try_from(elapsed).unwrap_or(u32::MAX);
             self.previous_consumed = std::mem::take(&mut self.consumed);
             if elapsed >= self.recent_peak_ms(now) {
-                (self.peak_ms, self.peak_at) = (u32::try_from(elapsed).unwrap_or(u32::MAX), now.0);
+                self.peak_ms = u32::try_from(elapsed).unwrap_or(u32::MAX);
+                self.peak_at = now.0;
             }
         }
-        (self.remaining, self.started_at) = (outstanding, now.0);
+        self.remaining = outstanding;
+        self.started_at = now.0;
     }
 
     pub(crate) fn delay_ms(&self, now: BootTime) -> u64 {

@@ -190,7 +190,8 @@ mod tests {
     #[test]
     fn a_qos_1_message_that_reuses_an_identifier_is_dispatched_and_counts_as_in_flight() {
         use InboundDecision::{New, Pending, TooManyInFlight};
-        let (mut inbound, id) = (Inbound::default(), NonZeroU16::MIN);
+        let mut inbound = Inbound::default();
+        let id = NonZeroU16::MIN;
         for _ in 0..2 {
             let receive = |dup| inbound.receive_publish(id, &InboundPublish { exactly_once: false, dup, bytes: 1 }, 2);
             assert_eq!([false, true, false, false].map(receive), [New, Pending, New, TooManyInFlight]);

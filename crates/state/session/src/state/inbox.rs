@@ -291,7 +291,8 @@ impl InboxCursor {
     }
 
     fn refuse(&mut self, place: usize) -> AckResult {
-        (self.unreported.has_refusal, self.due) = (true, ReportDue::Now);
+        self.unreported.has_refusal = true;
+        self.due = ReportDue::Now;
         self.finish(place)
     }
 
@@ -357,7 +358,8 @@ impl InboxCursor {
     pub(crate) fn take_report(&mut self) -> InboxProgressReport {
         let below = self.first_unfinished();
         self.due = ReportDue::Never;
-        (self.reported, self.has_reported) = (std::mem::take(&mut self.unreported), true);
+        self.reported = std::mem::take(&mut self.unreported);
+        self.has_reported = true;
         self.report.finished.retain(|number| *number >= below);
         InboxProgressReport { below, ..std::mem::take(&mut self.report) }
     }

@@ -11,7 +11,8 @@ const METHOD: &str = "m";
 
 fn asked() -> Packet {
     let base = connect(Protocol::V5);
-    let (method, data) = (Some(METHOD.to_owned()), b"first".to_vec());
+    let method = Some(METHOD.to_owned());
+    let data = b"first".to_vec();
     Packet::Connect(Box::new(Connect { authentication_method: method, authentication_data: data, ..base }))
 }
 

@@ -68,7 +68,10 @@ proptest! {
     #[test]
     fn every_connection_ends_at_most_once_and_nothing_follows_its_end(events in vec((event(), 0..3000u64), 0..60)) {
         let mut connection = Machine::new(Limits::default(), 1);
-        let (mut now, mut ends, mut connacks, mut asked) = (0, 0, 0, 0);
+        let mut now = 0;
+        let mut ends = 0;
+        let mut connacks = 0;
+        let mut asked = 0;
         for (event, passed) in events {
             now += passed;
             let effects = connection.handle(event, at(now));

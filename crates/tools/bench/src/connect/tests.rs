@@ -74,10 +74,13 @@ async fn connections_that_the_broker_ends_while_they_are_held_are_lost() {
 
 #[tokio::test]
 async fn serial_connects_never_overlap() {
-    let (open, most) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let (inside, peak) = (Arc::clone(&open), Arc::clone(&most));
+    let open = Arc::new(AtomicU64::new(0));
+    let most = Arc::new(AtomicU64::new(0));
+    let inside = Arc::clone(&open);
+    let peak = Arc::clone(&most);
     let server = serve(move |mut stream| {
-        let (inside, peak) = (Arc::clone(&inside), Arc::clone(&peak));
+        let inside = Arc::clone(&inside);
+        let peak = Arc::clone(&peak);
         async move {
             let now = inside.fetch_add(1, Ordering::SeqCst) + 1;
             peak.fetch_max(now, Ordering::SeqCst);

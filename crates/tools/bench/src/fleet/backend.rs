@@ -146,7 +146,8 @@ impl Backend {
     }
 
     async fn receive(&self, mut stream: Stream) -> io::Result<()> {
-        let (mut incoming, mut outgoing) = (Frames::default(), Vec::new());
+        let mut incoming = Frames::default();
+        let mut outgoing = Vec::new();
         loop {
             if let Ok(filled) = timeout(IDLE_PING_INTERVAL, incoming.fill(&mut stream)).await {
                 filled?;

@@ -132,7 +132,8 @@ async fn list_sorted<T: DeserializeOwned>(
     names_of: fn(T) -> NamePage,
     prefix: &str,
 ) -> Result<Vec<String>, Failure> {
-    let (mut after, mut found) = (prefix.to_owned(), Vec::new());
+    let mut after = prefix.to_owned();
+    let mut found = Vec::new();
     loop {
         let path = format!("/api/v1/{collection}?limit={PAGE_SIZE}&after={}", encode_segment(&after));
         let (names, next) = names_of(read(api, "GET", &path, "").await?);
@@ -145,7 +146,8 @@ async fn list_sorted<T: DeserializeOwned>(
 }
 
 async fn delete_retained(api: &mut Api, prefix: &str) -> Result<usize, Failure> {
-    let (mut cursor, mut deleted) = (String::new(), 0);
+    let mut cursor = String::new();
+    let mut deleted = 0;
     loop {
         let path = format!("/api/v1/retained?limit={PAGE_SIZE}&prefix={}{cursor}", encode_segment(prefix));
         let page: RetainedMessages = read(api, "GET", &path, "").await?;

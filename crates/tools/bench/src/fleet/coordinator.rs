@@ -40,7 +40,9 @@ pub(super) struct Coordinator<'a> {
 
 impl<'a> Coordinator<'a> {
     pub(super) fn new(plan: &'a Plan, backend: &'a Backend, interrupts: &'a mut Interrupts, workers: Workers) -> Self {
-        let (totals, outages, started) = (Totals::default(), Outages::default(), Instant::now());
+        let totals = Totals::default();
+        let outages = Outages::default();
+        let started = Instant::now();
         Coordinator { plan, backend, interrupts, workers, totals, outages, started, last_progress: started }
     }
 
@@ -99,7 +101,8 @@ impl<'a> Coordinator<'a> {
 
     /// Repeats the check until it passes, because wills and queued messages may still be in flight.
     async fn check(&mut self, status: &mut Api, deadline: Instant) -> Result<Verdict, Failure> {
-        let (mut next_check, mut settled_since) = (Instant::now(), Instant::now());
+        let mut next_check = Instant::now();
+        let mut settled_since = Instant::now();
         loop {
             self.poll(Phase::Checking).await?;
             let now = Instant::now();
@@ -140,13 +143,15 @@ impl<'a> Coordinator<'a> {
     pub(super) async fn remove_clients(&mut self) -> Result<(), Failure> {
         // The backend goes first, so that the devices' last messages are not queued for it.
         let is_backend_deleted = self.interrupts.guard(self.backend.try_delete_session()).await?;
-        let (devices, mut left) = (self.remove_devices().await?, Vec::new());
+        let devices = self.remove_devices().await?;
+        let mut left = Vec::new();
         if devices > 0 {
             left.push(format!("{devices} devices could not delete their sessions and retained messages"));
         }
         // A full node accepts the backend only after the devices have disconnected.
         if !is_backend_deleted && let Err(failure) = self.interrupts.guard(self.backend.delete_session()).await? {
-            let (id, cause) = (self.plan.run.backend_id(), failure.messages().join("; "));
+            let id = self.plan.run.backend_id();
+            let cause = failure.messages().join("; ");
             left.push(format!("cannot delete the session {id}: {cause}"));
         }
         if left.is_empty() { Ok(()) } else { Err(Failure::from_messages(left)) }
@@ -154,13 +159,15 @@ impl<'a> Coordinator<'a> {
 
     /// Returns the number of devices that could not delete their data.
     async fn remove_devices(&mut self) -> Result<u32, Failure> {
-        let (mut remaining_before, mut last_change) = (self.plan.devices, Instant::now());
+        let mut remaining_before = self.plan.devices;
+        let mut last_change = Instant::now();
         loop {
             let remaining = self.plan.devices - self.workers.poll(Phase::CleaningUp).await?.count(&[State::Removed]);
             if remaining == 0 {
                 return Ok(0);
             } else if remaining < remaining_before {
-                (remaining_before, last_change) = (remaining, Instant::now());
+                remaining_before = remaining;
+                last_change = Instant::now();
             } else if last_change.elapsed() >= IDLE_TIMEOUT {
                 return Ok(remaining);
             }
@@ -178,7 +185,8 @@ impl<'a> Coordinator<'a> {
 
     async fn poll(&mut self, phase: Phase) -> Result<(), Failure> {
         self.totals = self.workers.poll(phase).await?;
-        let (now_s, reconnecting) = (self.started.elapsed().as_secs_f64(), self.totals.count(&[State::Reconnecting]));
+        let now_s = self.started.elapsed().as_secs_f64();
+        let reconnecting = self.totals.count(&[State::Reconnecting]);
         if let Some(outage) = self.outages.sample(now_s, self.totals.connections_lost, reconnecting) {
             print_stderr(outage.to_text());
         }

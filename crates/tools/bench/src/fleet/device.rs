@@ -42,7 +42,8 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(plan: Plan) -> Shared {
-        let (phase, removals) = (watch::Sender::new(Phase::Connecting), Semaphore::new(REMOVALS_IN_FLIGHT_MAX));
+        let phase = watch::Sender::new(Phase::Connecting);
+        let removals = Semaphore::new(REMOVALS_IN_FLIGHT_MAX);
         Shared { plan, phase, totals: RefCell::default(), removals }
     }
 
@@ -77,7 +78,8 @@ impl Device {
     }
 
     pub(super) async fn run(mut self) {
-        let (shared, mut link) = (Rc::clone(&self.shared), None);
+        let shared = Rc::clone(&self.shared);
+        let mut link = None;
         tokio::select! {
             () = self.stay_connected(&mut link) => shared.wait_for(Phase::CleaningUp).await,
             () = shared.wait_for(Phase::CleaningUp) => {}
@@ -176,7 +178,8 @@ impl Device {
     }
 
     async fn publish_next(&mut self, link: &mut Link) -> Result<(), LinkError> {
-        let (plan, record) = (&self.shared.plan, self.record.get());
+        let plan = &self.shared.plan;
+        let record = self.record.get();
         let mut payload = vec![0; plan.payload_bytes];
         payload.iter_mut().zip(record.acknowledged.to_be_bytes()).for_each(|(to, byte)| *to = byte);
         link.publish(Publish::new(&plan.run.topic("data", self.number), payload)).await?;

@@ -82,7 +82,8 @@ impl Link {
         let stream = connection.into_stream();
         // Dropping the link resets the connection, which leaves no port in TIME_WAIT.
         stream.set_zero_linger().map_err(|_| connection_lost())?;
-        let (version, response_timeout) = (connect.version, plan.response_timeout);
+        let version = connect.version;
+        let response_timeout = plan.response_timeout;
         Ok(Link { stream, unread: Vec::new(), version, response_timeout, last_sent: Instant::now(), session_present })
     }
 

@@ -168,7 +168,8 @@ impl<'a> Run<'a> {
     }
 
     async fn rehearse(&mut self) -> Result<(), Failure> {
-        let (arguments, backend) = (self.arguments, Rc::new(Backend::new(&self.plan)));
+        let arguments = self.arguments;
+        let backend = Rc::new(Backend::new(&self.plan));
         self.provision(&backend).await?;
         self.has_stored_data = true;
         let mut receiver = JoinSet::new();

@@ -94,7 +94,9 @@ pub(super) async fn serve() -> io::Result<()> {
     let mut channel = Channel::new(socket)?;
     let Assignment { plan, first, step } = channel.receive().await?;
     let numbers = (first..plan.devices).step_by(step as usize);
-    let (shared, mut tasks, mut records) = (Rc::new(Shared::new(plan)), JoinSet::new(), Vec::new());
+    let shared = Rc::new(Shared::new(plan));
+    let mut tasks = JoinSet::new();
+    let mut records = Vec::new();
     for number in numbers {
         let device = Device::new(Rc::clone(&shared), number);
         records.push(Rc::clone(&device.record));

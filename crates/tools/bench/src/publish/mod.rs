@@ -61,7 +61,8 @@ struct Topology {
 
 impl Topology {
     fn new(arguments: &BenchPublishArguments) -> Topology {
-        let (count, prefix) = (arguments.clients, &arguments.topic_prefix);
+        let count = arguments.clients;
+        let prefix = &arguments.topic_prefix;
         match arguments.shape {
             Shape::Pairs => Topology {
                 publishers: count,
@@ -144,9 +145,11 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     }
     let pids = &arguments.measured.server_pid;
     sleep_until(measured_from.into()).await;
-    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of_processes(pids)?);
+    let own_before = Usage::own_cpu_us();
+    let servers_before = Usage::of_processes(pids)?;
     show_progress(&shared, arguments.duration_s, &mut running).await?;
-    let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of_processes(pids)? - servers_before);
+    let own = Usage::own_cpu_us() - own_before;
+    let servers = Usage::of_processes(pids)? - servers_before;
     let missing = wait_for_in_flight(&shared).await;
     // The send cannot fail, because the channel's receiver `stopped` still exists.
     let _ = stop.send(true);

@@ -37,7 +37,8 @@ async fn broker(loses: Option<usize>) -> LoopbackServer {
     let subscribers = Subscribers::default();
     let count = Arc::new(std::sync::atomic::AtomicUsize::new(1));
     serve(move |stream| {
-        let (subscribers, count) = (Arc::clone(&subscribers), Arc::clone(&count));
+        let subscribers = Arc::clone(&subscribers);
+        let count = Arc::clone(&count);
         async move {
             let (mut read, mut write) = stream.into_split();
             let (to_client, mut packets) = channel::<Vec<u8>>(UNDER_WAY_MOST);
@@ -163,7 +164,8 @@ async fn mqtt_5_broker(expected: &'static [(&'static str, &'static str)]) -> Loo
         let subscriber = Arc::clone(&subscriber);
         async move {
             let (mut read, write) = stream.into_split();
-            let (mut write, mut frames) = (Some(write), Frames::default());
+            let mut write = Some(write);
+            let mut frames = Frames::default();
             while frames.fill(&mut read).await.is_ok() {
                 while let Some(packet) = frames.next_frame().unwrap() {
                     let mut subscriber = subscriber.lock().await;

@@ -43,7 +43,9 @@ pub(crate) fn run(arguments: &BenchSessionsArguments) -> Result<(), Failure> {
 }
 
 async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> {
-    let (count, step, pids) = (arguments.count.get(), arguments.step, &arguments.measured.server_pid);
+    let count = arguments.count.get();
+    let step = arguments.step;
+    let pids = &arguments.measured.server_pid;
     let mut targets = Vec::new();
     for target in &arguments.target {
         targets.push(Server::mqtt(target, &arguments.tls).await?);
@@ -57,7 +59,8 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
         password: arguments.password.clone(),
         step_timeout: Duration::from_millis(arguments.timeout_ms),
     });
-    let (begin, before) = (Instant::now(), Usage::of_processes(pids)?);
+    let begin = Instant::now();
+    let before = Usage::of_processes(pids)?;
     let bar = progress::bar(count.into(), "sessions");
     let mut workers = JoinSet::new();
     for first in 0..arguments.inflight.min(count) {
@@ -93,7 +96,8 @@ async fn run_worker(
     numbers: impl Iterator<Item = u64>,
     bar: ProgressBar,
 ) -> Result<Latencies, Failure> {
-    let (mut latencies, mut publisher) = (Latencies::new()?, None);
+    let mut latencies = Latencies::new()?;
+    let mut publisher = None;
     for number in numbers {
         let begin = Instant::now();
         let done = timeout(sessions.step_timeout, sessions.run_step(step, number, &mut publisher)).await;

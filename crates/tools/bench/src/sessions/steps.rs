@@ -54,7 +54,8 @@ impl Sessions {
     async fn connect_with_retry(&self, id: &str, clean: bool, number: u64) -> io::Result<Stream> {
         let connect = Connect { clean, ..Connect::new(Version::V311, id) }
             .account(self.username.as_deref(), self.password.as_deref());
-        let (deadline, mut turn) = (Instant::now() + self.step_timeout, number as usize);
+        let deadline = Instant::now() + self.step_timeout;
+        let mut turn = number as usize;
         loop {
             let target = &self.targets[turn % self.targets.len()];
             let opened =
@@ -70,8 +71,11 @@ impl Sessions {
     }
 
     async fn queue(&self, stream: &mut Stream, topic: &str) -> io::Result<()> {
-        let (mut frames, mut bytes, mut payload) = (Frames::default(), Vec::new(), vec![0; self.payload_bytes]);
-        let (mut sent, mut acknowledged) = (0_u16, 0_u16);
+        let mut frames = Frames::default();
+        let mut bytes = Vec::new();
+        let mut payload = vec![0; self.payload_bytes];
+        let mut sent = 0_u16;
+        let mut acknowledged = 0_u16;
         while acknowledged < self.messages {
             while sent < self.messages.min(acknowledged.saturating_add(MAX_IN_FLIGHT)) {
                 payload[..2].copy_from_slice(&sent.to_be_bytes());
@@ -88,7 +92,9 @@ impl Sessions {
     }
 
     async fn receive(&self, mut stream: Stream) -> io::Result<()> {
-        let (mut frames, mut answers, mut due) = (Frames::default(), Vec::new(), 0_u16);
+        let mut frames = Frames::default();
+        let mut answers = Vec::new();
+        let mut due = 0_u16;
         while due < self.messages {
             frames.fill(&mut stream).await?;
             while let Some(packet) = frames.next_frame()?.filter(|_| due < self.messages) {

@@ -57,7 +57,8 @@ async fn the_ids_of_batches_are_counted_one_by_one() {
         let (read, mut write) = stream.into_split();
         let mut read = BufReader::new(read);
         loop {
-            let (mut line, mut length) = (String::new(), 0);
+            let mut line = String::new();
+            let mut length = 0;
             while read.read_line(&mut line).await.is_ok_and(|bytes| bytes > 2) {
                 length = line.strip_prefix("Content-Length: ").map_or(length, |rest| rest.trim().parse().unwrap());
                 line.clear();

@@ -119,7 +119,8 @@ impl Clients {
         }
         let Some(connection) = self.connect(number, |tally| &mut tally.reconnects).await else { return };
         {
-            let (mut tally, now) = (self.tally(), Instant::now());
+            let mut tally = self.tally();
+            let now = Instant::now();
             tally.recovery_times.record(now - at);
             tally.last_reconnect_at = tally.last_reconnect_at.max(Some(now));
         }

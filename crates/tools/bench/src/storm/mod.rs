@@ -63,7 +63,8 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
             (true, false) => DropBehavior::Reconnects,
             (true, true) => DropBehavior::StaysOffline,
         };
-        let (clients, phase) = (Arc::clone(&clients), phase.clone());
+        let clients = Arc::clone(&clients);
+        let phase = phase.clone();
         tasks.spawn(async move { clients.run_client(number, fate, phase).await });
     }
     let arrived = || clients.tally().initial_connects.completed();

@@ -158,7 +158,9 @@ async fn run_connection(
     let target = &shared.targets[number as usize % shared.targets.len()];
     let timer = PreciseTimer::new()?;
     let mut connection = None;
-    let (mut request, mut scratch, mut questions) = (Vec::with_capacity(512), Vec::new(), Vec::new());
+    let mut request = Vec::with_capacity(512);
+    let mut scratch = Vec::new();
+    let mut questions = Vec::new();
     loop {
         let scheduled_at = shared.schedule.take_slot();
         tokio::select! {

@@ -50,7 +50,8 @@ async fn connect(stream: &mut TcpStream) -> (String, u8) {
 async fn broker(world: &World, code: impl Fn(&str, u32) -> u8 + Clone + Send + Sync + 'static) -> LoopbackServer {
     let world = Arc::clone(world);
     serve(move |mut stream| {
-        let (world, code) = (Arc::clone(&world), code.clone());
+        let world = Arc::clone(&world);
+        let code = code.clone();
         async move {
             {
                 let mut seen = world.lock().unwrap();
@@ -63,7 +64,8 @@ async fn broker(world: &World, code: impl Fn(&str, u32) -> u8 + Clone + Send + S
                 seen.handshakes -= 1;
                 let nth = seen.connects.entry(id.clone()).or_default();
                 *nth += 1;
-                let (nth, code) = (*nth, code(&id, *nth));
+                let nth = *nth;
+                let code = code(&id, nth);
                 if code == 0 {
                     seen.online.insert(id.clone(), nth);
                 }
@@ -122,12 +124,14 @@ async fn all_dropped_clients_reconnect_despite_a_busy_broker() {
 #[tokio::test]
 async fn dropped_clients_reconnect_only_after_all_are_reported_offline() {
     let world = World::default();
-    let (broker, status) = (broker(&world, |_, _| 0).await, status(&world).await);
+    let broker = broker(&world, |_, _| 0).await;
+    let status = status(&world).await;
     let more = format!("--count 40 --share 25 --stay-offline --status-url http://{} --status-rate 400", status.address);
     let report = measure(&arguments(&broker, &more)).await.unwrap();
     let asked = report.status.unwrap();
     assert!(report.returned.is_none() && report.dropped == 10);
-    let (last_true_s, all_false_s) = (asked.last_true_s.unwrap(), asked.all_false_s.unwrap());
+    let last_true_s = asked.last_true_s.unwrap();
+    let all_false_s = asked.all_false_s.unwrap();
     assert!(last_true_s <= all_false_s && all_false_s < 10.0, "{asked:?}");
     let seen = world.lock().unwrap();
     assert_eq!((seen.resets, seen.connects.values().sum::<u32>(), report.lost), (10, 40, 0));

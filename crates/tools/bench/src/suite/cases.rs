@@ -73,7 +73,8 @@ pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
         |name: &str, layout, load, figures| Case { name: name.to_owned(), layout, load, figures, has_peers: true };
     let persistent = |shape, rate| Load::Publish { shape, qos: 1, persistent: true, rate };
     let clean = |shape, qos, rate| Load::Publish { shape, qos, persistent: false, rate };
-    let (full_load, connecting): (&[Figure], _) = (&[Rate, Cpu, GeneratorCpu], Load::Connect { subscribe: false });
+    let full_load: &[Figure] = &[Rate, Cpu, GeneratorCpu];
+    let connecting = Load::Connect { subscribe: false };
     let mut cases = vec![
         compared(
             "connects, a password per device",

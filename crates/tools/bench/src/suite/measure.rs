@@ -67,9 +67,11 @@ impl Measurer {
 
     async fn measure_idle(&self, deployment: &mut Deployment) -> Result<Sample, Failure> {
         sleep(SETTLE_TIME).await;
-        let (before, start) = (Usage::of_processes(&deployment.pids)?, Instant::now());
+        let before = Usage::of_processes(&deployment.pids)?;
+        let start = Instant::now();
         sleep(Duration::from_secs(u64::from(self.duration_s * IDLE_DURATION_FACTOR))).await;
-        let (after, nodes) = (Usage::of_processes(&deployment.pids)?, deployment.pids.len() as f64);
+        let after = Usage::of_processes(&deployment.pids)?;
+        let nodes = deployment.pids.len() as f64;
         let cpu_us = (after - before).cpu_us as f64 / start.elapsed().as_secs_f64();
         deployment.idle_cpu_us = Some(cpu_us);
         Ok([(Figure::IdleCpu, cpu_us / 1e4 / nodes), (Figure::NodeMemory, after.rss_bytes as f64 / 1e6 / nodes)].into())

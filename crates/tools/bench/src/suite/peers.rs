@@ -75,8 +75,9 @@ fn access_settings(processes: &Processes, layout: Layout, key: &str) -> Result<S
 
 /// JetStream with a replica on each node. It keeps its default of one sync every two minutes.
 pub(super) async fn start_nats(program: &Path, mut processes: Processes, nodes: u16) -> Result<Deployment, Failure> {
-    let (mqtt, clients, routes) =
-        (processes.addresses(nodes)?, processes.addresses(nodes)?, processes.addresses(nodes)?);
+    let mqtt = processes.addresses(nodes)?;
+    let clients = processes.addresses(nodes)?;
+    let routes = processes.addresses(nodes)?;
     let all_routes = routes.iter().map(|route| format!("\"nats://{route}\"")).collect::<Vec<_>>().join(", ");
     let mut pids = Vec::new();
     for node in 0..usize::from(nodes) {
@@ -102,8 +103,9 @@ pub(super) async fn start_rabbitmq(
     mut processes: Processes,
     nodes: u16,
 ) -> Result<Deployment, Failure> {
-    let (mqtt, distribution, epmd) =
-        (processes.addresses(nodes)?, processes.addresses(nodes)?, processes.addresses(1)?[0]);
+    let mqtt = processes.addresses(nodes)?;
+    let distribution = processes.addresses(nodes)?;
+    let epmd = processes.addresses(1)?[0];
     // Erlang would start its name server as a daemon, which outlives the suite.
     let name_server = find_in_path("epmd").ok_or_else(|| Failure::new("Erlang's epmd is not in PATH"))?;
     let port = epmd.port().to_string();
@@ -122,8 +124,8 @@ pub(super) async fn start_rabbitmq(
              cluster_formation.peer_discovery_backend = classic_config\n{members}",
             mqtt[node]
         );
-        let (config, pid_file) =
-            (processes.write(&format!("{name}.conf"), &config)?, processes.path(&format!("{name}.pid")));
+        let config = processes.write(&format!("{name}.conf"), &config)?;
+        let pid_file = processes.path(&format!("{name}.pid"));
         let mut command = Command::new(program);
         command.env("HOME", processes.path("")).env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", &port);
         command.env("RABBITMQ_NODENAME", format!("{name}@localhost")).env("RABBITMQ_CONFIG_FILE", config);

@@ -95,7 +95,8 @@ impl Subject {
 
     /// Starts the servers on loopback, with their files in a new folder under `parent`, and waits until they are ready.
     pub(super) async fn start(&self, layout: Layout, parent: &Path) -> Result<Deployment, Failure> {
-        let (program, processes) = (self.program.as_path(), Processes::new(parent)?);
+        let program = self.program.as_path();
+        let processes = Processes::new(parent)?;
         match self.kind {
             Kind::Rollcall | Kind::Baseline => start_rollcall(program, processes, layout).await,
             Kind::BareHttp => peers::start_bare_http(program, processes).await,
@@ -122,13 +123,16 @@ pub(super) fn rollcall_command(program: &Path) -> Command {
 
 async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout) -> Result<Deployment, Failure> {
     let nodes = layout.nodes;
-    let (mqtt, http) = (processes.addresses(nodes)?, processes.addresses(nodes)?);
-    let (admin, mesh) = (processes.addresses(nodes)?, processes.addresses(nodes)?);
+    let mqtt = processes.addresses(nodes)?;
+    let http = processes.addresses(nodes)?;
+    let admin = processes.addresses(nodes)?;
+    let mesh = processes.addresses(nodes)?;
     let seeds: Value = mesh.iter().map(ToString::to_string).collect();
     let partitions = layout.partitions.map(|count| format!("partitions = {count}\n")).unwrap_or_default();
     let summary = if layout.has_summary { "route_summaries = [\"cmd/#\"]\n" } else { "" };
     let role = if layout.has_device_users { "admin" } else { "viewer" };
-    let ((username, password), mut pids) = (LOGIN, Vec::new());
+    let (username, password) = LOGIN;
+    let mut pids = Vec::new();
     for node in 0..usize::from(nodes) {
         let name = format!("n{}", node + 1);
         let config = format!(

@@ -23,7 +23,8 @@ pub(super) fn password_file() -> String {
 
 /// Creates the devices' users in a Rollcall cluster.
 pub(super) async fn import(admin: SocketAddr) -> Result<(), Failure> {
-    let (urls, login) = ([format!("http://{admin}")], basic(LOGIN.0, LOGIN.1));
+    let urls = [format!("http://{admin}")];
+    let login = basic(LOGIN.0, LOGIN.1);
     let mut api = Api::new("the admin port", &urls, &TlsArguments::default(), Some(login)).await?;
     let mut users = devices_and(LAST_IMPORTED)
         .map(|(username, hash)| GivenImportedUser { username, password: None, password_hash: Some(hash) })

@@ -95,7 +95,8 @@ impl Connect {
 
     #[must_use]
     pub fn will(mut self, topic: &str, payload: &str, qos: u8, retain: bool) -> Self {
-        let (topic, payload) = (topic.as_bytes().to_vec(), payload.as_bytes().to_vec());
+        let topic = topic.as_bytes().to_vec();
+        let payload = payload.as_bytes().to_vec();
         self.will = Some(Will { topic, payload, qos, retain, properties: Vec::new() });
         self
     }

@@ -260,7 +260,8 @@ async fn handshake(
 /// Reads exactly one packet. Returns `None` if the connection closes or the packet's length is malformed.
 async fn read_packet(stream: &mut Stream) -> Option<Packet> {
     // The first byte, and a Remaining Length of one to four bytes.
-    let (mut header, mut filled) = ([0; 5], 2);
+    let mut header = [0; 5];
+    let mut filled = 2;
     stream.read_exact(&mut header[..filled]).await.ok()?;
     while header[filled - 1] >= 0x80 && filled < header.len() {
         header[filled] = stream.read_u8().await.ok()?;

@@ -35,7 +35,8 @@ impl Publish {
     /// Sets the QoS and the packet identifier.
     #[must_use]
     pub fn at(mut self, qos: u8, id: u16) -> Self {
-        (self.qos, self.id) = (qos, id);
+        self.qos = qos;
+        self.id = id;
         self
     }
 
@@ -82,7 +83,8 @@ impl Publish {
             properties = rest.get(used..used + size)?.to_vec();
             rest = rest.get(used + size..)?;
         }
-        let (dup, retain) = (first & 8 != 0, first & 1 != 0);
+        let dup = first & 8 != 0;
+        let retain = first & 1 != 0;
         Some(Publish { dup, qos, retain, topic, id, properties, payload: rest.to_vec() })
     }
 }

@@ -218,7 +218,8 @@ fn print<'a>(
     if format.json {
         return described.iter().try_for_each(output::json);
     }
-    let (mut header, mut rows) = (HEADER.to_vec(), described.iter().map(row).collect::<Vec<_>>());
+    let mut header = HEADER.to_vec();
+    let mut rows = described.iter().map(row).collect::<Vec<_>>();
     if described.iter().any(|context| context["ca_file"].is_string()) {
         header.push("ca file");
         for (cells, context) in rows.iter_mut().zip(&described) {

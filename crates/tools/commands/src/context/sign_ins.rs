@@ -48,7 +48,8 @@ fn scheme_and_host(url: &str) -> Option<(String, String)> {
 /// `None` removes the saved token.
 pub(crate) fn save(admin_url: &str, token: Option<String>) -> Result<(), Failure> {
     let path = path().ok_or_else(|| Failure::new("cannot save the sign-in: set HOME or XDG_CONFIG_HOME"))?;
-    let (mut store, key) = (load()?, admin_url.trim_end_matches('/'));
+    let mut store = load()?;
+    let key = admin_url.trim_end_matches('/');
     store.contexts.remove(key);
     if token.is_some() {
         store.contexts.insert(key.to_owned(), Context { token, ..Context::default() });

@@ -91,7 +91,8 @@ impl LoginArguments {
         let mut given =
             Given { ca_file, url: url.map(str::to_owned), token: token.map(str::to_owned), ..Given::default() };
         if token.is_none() && self.account.user.is_some() {
-            (given.user, given.password) = (self.account.user.clone(), self.account.read_password()?);
+            given.password = self.account.read_password()?;
+            given.user.clone_from(&self.account.user);
         }
         // A command that names everything does not depend on the file, so a damaged file cannot stop it.
         if let Some(url) = url
@@ -202,7 +203,8 @@ mod tests {
     }
 
     fn saved() -> Context {
-        let (admin_url, mqtt_url) = (some("https://a:1"), some("mqtt://a:2"));
+        let admin_url = some("https://a:1");
+        let mqtt_url = some("mqtt://a:2");
         Context { admin_url, mqtt_url, user: some("u"), password: some("p"), ..Context::default() }
     }
 

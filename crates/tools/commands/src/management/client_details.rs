@@ -71,7 +71,8 @@ fn report(details: &ClientDetails) -> String {
 }
 
 fn findings(details: &ClientDetails) -> String {
-    let (findings, unavailable) = (details.findings.as_slice(), &details.unavailable);
+    let findings = details.findings.as_slice();
+    let unavailable = &details.unavailable;
     let mut text = match findings {
         [] if !unavailable.is_empty() => String::new(),
         [] if details.presence.is_none() && details.session.is_none() => {
@@ -92,7 +93,9 @@ fn findings(details: &ClientDetails) -> String {
 
 fn summary(details: &ClientDetails) -> String {
     let client = details.presence.as_ref().map(|presence| presence.client.clone()).unwrap_or_default();
-    let (open, session, will) = (details.connection.as_ref(), details.session.as_ref(), details.will.as_ref());
+    let open = details.connection.as_ref();
+    let session = details.session.as_ref();
+    let will = details.will.as_ref();
     let state = match (status(details), client.since) {
         (UNKNOWN, _) => UNKNOWN.to_owned(),
         ("offline", None) => "offline (no connection is recorded)".to_owned(),

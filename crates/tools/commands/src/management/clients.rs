@@ -63,7 +63,9 @@ fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
         filters.push_str(&format!("&online={online}"));
     }
     let mut left = arguments.limit.unwrap_or(u64::MAX);
-    let (mut cursor, mut widths, mut with_header) = (String::new(), Vec::new(), true);
+    let mut cursor = String::new();
+    let mut widths = Vec::new();
+    let mut with_header = true;
     while left > 0 {
         let page: Received<ClientPage> =
             api.read(&format!("clients?limit={}{filters}{cursor}", PAGE_SIZE.min(left)))?;

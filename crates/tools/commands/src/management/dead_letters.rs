@@ -68,8 +68,11 @@ impl DeadLetters<'_> {
         suffix: &str,
         request: impl Fn(&Api, &str) -> Result<Vec<u8>, Failure>,
     ) -> Result<(), Failure> {
-        let (api, path) = (Api::new(self.api)?, self.path() + suffix);
-        let (mut count, mut wanted, mut query) = (0, None, String::new());
+        let api = Api::new(self.api)?;
+        let path = self.path() + suffix;
+        let mut count = 0;
+        let mut wanted = None;
+        let mut query = String::new();
         let mut warnings = BTreeMap::<String, u64>::new();
         loop {
             let body = request(&api, &format!("{path}{query}"))?;
@@ -108,6 +111,7 @@ fn sink_row(letter: &DeadLetter) -> Vec<String> {
 }
 
 fn source_row(SourceDeadLetter { failed_at, reason, record, .. }: &SourceDeadLetter) -> Vec<String> {
-    let (partition, offset) = (optional(record.partition), optional(record.offset));
+    let partition = optional(record.partition);
+    let offset = optional(record.offset);
     vec![utc(*failed_at), record.message.topic.clone(), record.key.clone(), partition, offset, reason.clone()]
 }

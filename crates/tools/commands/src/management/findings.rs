@@ -40,7 +40,8 @@ impl FindingLog {
 
     /// Prints the warnings of a stored resource that were not among the findings. An older node sends only these.
     pub(super) fn print_rest(&self, path: &str, stored: &Resource) {
-        let (printed, kind) = (self.take(), path.split('/').next().unwrap_or_default());
+        let printed = self.take();
+        let kind = path.split('/').next().unwrap_or_default();
         for one in stored.warnings.iter().filter(|one| printed.iter().all(|other| other.message != one.message)) {
             print(&[ChangeFinding::warning(&one.code, kind, &stored.name, &one.message).in_field(&one.field)]);
         }

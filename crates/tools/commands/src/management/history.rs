@@ -114,7 +114,9 @@ pub(super) fn read_pages<L: List>(
     limit: usize,
     next: fn(&L) -> Option<&str>,
 ) -> Result<Vec<Received<L>>, Failure> {
-    let (mut pages, mut left, mut cursor) = (Vec::new(), limit, String::new());
+    let mut pages = Vec::new();
+    let mut left = limit;
+    let mut cursor = String::new();
     while left > 0 {
         let page: Received<L> = api.read(&format!("{path}{cursor}limit={}", left.min(PAGE_ITEMS_MAX)))?;
         left = left.saturating_sub(page.body.items().len());

@@ -379,7 +379,8 @@ fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
         client_id: client_id.clone(),
         ..GivenMessage::default()
     };
-    let (dialect, username) = (dialect.as_deref().map(str::to_lowercase), client_username.clone().unwrap_or_default());
+    let dialect = dialect.as_deref().map(str::to_lowercase);
+    let username = client_username.clone().unwrap_or_default();
     let body = json!(RuleTest { sql: sql.clone(), dialect, message, username });
     let response = Api::new(api)?.send(Method::Post, "rules/test", &[], &body.to_string())?;
     let result: Received<RuleTestResult> =

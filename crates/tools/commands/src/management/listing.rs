@@ -51,8 +51,11 @@ impl<L: List> Listing<'_, L> {
         // A given cursor selects only the first page.
         let (start, filters): (Vec<_>, Vec<_>) =
             filters.iter().copied().partition(|(name, _)| *name == self.cursor_parameter);
-        let (api, filters) = (self.connect(arguments)?, parameters(&filters));
-        let (mut left, mut cursor, mut widths) = (limit.unwrap_or(usize::MAX), parameters(&start), Vec::new());
+        let api = self.connect(arguments)?;
+        let filters = parameters(&filters);
+        let mut left = limit.unwrap_or(usize::MAX);
+        let mut cursor = parameters(&start);
+        let mut widths = Vec::new();
         let mut unanswered = Vec::new();
         while left > 0 {
             let page: Received<L> =
@@ -69,7 +72,8 @@ impl<L: List> Listing<'_, L> {
             if arguments.json {
                 page.print_json_lines()?;
             } else {
-                let (rows, with_header) = (found.iter().map(self.row).collect::<Vec<_>>(), widths.is_empty());
+                let rows = found.iter().map(self.row).collect::<Vec<_>>();
+                let with_header = widths.is_empty();
                 output::print(output::table(self.header, &rows, &mut widths, with_header))?;
             }
             match (self.next)(page.body) {

@@ -64,8 +64,8 @@ fn resource_row(node: &NodeStatus) -> Vec<String> {
     let minutes = node.uptime_ms / 60_000;
     let uptime = format!("{}d {}h {}m", minutes / (24 * 60), minutes / 60 % 24, minutes % 60);
     let cpu = optional(node.cpu_percent.map(|percent| format!("{percent:.1} %")));
-    let (memory, disk) =
-        (usage(node.memory_bytes, node.memory_limit_bytes), usage(node.disk_used_bytes, node.disk_total_bytes));
+    let memory = usage(node.memory_bytes, node.memory_limit_bytes);
+    let disk = usage(node.disk_used_bytes, node.disk_total_bytes);
     cells(&[&node.node, &node.version, &uptime, &cpu, &node.cpu_cores, &memory, &disk])
 }
 
@@ -75,7 +75,8 @@ fn usage(used: Option<u64>, total: Option<u64>) -> String {
 }
 
 pub fn listeners(arguments: &ListArguments) -> Result<(), Failure> {
-    let (mut rows, mut objects) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut objects = Vec::new();
     for NodeStatus { node, listeners, .. } in read_statuses(&arguments.api, None)?.body.nodes {
         for listener in listeners {
             let [tls, accepting] = [listener.tls, listener.accepting].map(|is| if is { "yes" } else { "no" });

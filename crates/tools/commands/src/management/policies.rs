@@ -155,7 +155,8 @@ fn needs_separate_requests(failure: &Failure) -> bool {
 
 /// Pairs each policy with its name. A repeated name replaces the earlier policy in its position.
 fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
-    let (mut named, mut positions) = (Vec::<(String, Value)>::new(), BTreeMap::new());
+    let mut named = Vec::<(String, Value)>::new();
+    let mut positions = BTreeMap::new();
     for policy in policies {
         let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?.to_owned();
         check_keywords(&name, &policy)?;

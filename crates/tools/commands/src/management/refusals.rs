@@ -31,6 +31,7 @@ pub fn list(arguments: &RefusalsArguments) -> Result<(), Failure> {
 }
 
 fn row(Refusal { at, times, client_id, username, address, node, why, .. }: &Refusal) -> Vec<String> {
-    let (client, user) = (optional(client_id.as_ref()), optional(username.as_ref()));
+    let client = optional(client_id.as_ref());
+    let user = optional(username.as_ref());
     vec![utc(*at), times.to_string(), client, user, address.clone(), node.clone(), why.clone()]
 }

@@ -31,7 +31,8 @@ const RETAINED: Listing<RetainedMessages> = Listing {
 const RETAINED_LONG: Listing<RetainedMessages> = Listing {
     header: &["topic", "qos", "stored at", "publisher", "payload"],
     row: |RetainedMessage { message, stored_at, client_id }| {
-        let (topic, qos) = (message.topic.clone(), message.qos.to_string());
+        let topic = message.topic.clone();
+        let qos = message.qos.to_string();
         vec![topic, qos, time(*stored_at), optional(client_id.as_deref()), payload::preview(message)]
     },
     ..RETAINED
@@ -125,7 +126,8 @@ fn count(arguments: &RetainedFilterArguments) -> Result<(), Failure> {
 
 fn clear(arguments: &RetainedFilterArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
-    let (mut deleted, mut cursor) = (0, None);
+    let mut deleted = 0;
+    let mut cursor = None;
     loop {
         let response = api.delete(&format!("{}{}", arguments.path(), parameters(&[("cursor", &cursor)])))?;
         let cleared: RetainedCleared =

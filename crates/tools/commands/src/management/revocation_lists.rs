@@ -124,7 +124,8 @@ fn set(SetArguments { file, issuer, api }: &SetArguments, dry_run: bool) -> Resu
 }
 
 fn import(client: &Api, api: &ManagementArguments, body: &str, dry_run: bool) -> Result<(), Failure> {
-    let (bytes, mut reader) = (body.len() as u64, body.as_bytes());
+    let bytes = body.len() as u64;
+    let mut reader = body.as_bytes();
     let upload = ureq::SendBody::from_reader(&mut reader);
     if dry_run {
         return print_dry_run(api, &client.quiet().post_file(&format!("{DRY_RUN_PREFIX}{PATH}"), bytes, upload)?);
@@ -133,7 +134,8 @@ fn import(client: &Api, api: &ManagementArguments, body: &str, dry_run: bool) ->
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    let (mut bytes, limit) = (Vec::new(), REVOCATION_LIST_BYTES_MAX as u64 + 1);
+    let mut bytes = Vec::new();
+    let limit = REVOCATION_LIST_BYTES_MAX as u64 + 1;
     let read = match file.as_os_str() == "-" {
         true => io::stdin().take(limit).read_to_end(&mut bytes),
         false => File::open(file).and_then(|opened| opened.take(limit).read_to_end(&mut bytes)),

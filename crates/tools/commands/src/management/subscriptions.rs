@@ -48,7 +48,8 @@ const FOUND: Listing<FoundSubscriptions> = Listing {
     cursor_parameter: "after",
     header: &["filter", "client", "node", "qos", "state", "condition"],
     row: |one| {
-        let (node, state) = (optional(one.node.as_ref()), if one.active { "active" } else { "suspended" });
+        let node = optional(one.node.as_ref());
+        let state = if one.active { "active" } else { "suspended" };
         cells(&[&one.filter, &one.client_id, &node, &one.qos, &state, &optional(one.condition.as_ref())])
     },
 };

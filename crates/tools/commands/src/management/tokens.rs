@@ -89,8 +89,10 @@ fn parse_scope(text: &str) -> Result<Scope, &'static str> {
 }
 
 fn row(token: &Token) -> Vec<String> {
-    let (created, expires) = (utc(token.created_at), time(token.expires_at));
-    let (scopes, fleets) = (allowed(token.scopes.as_deref()), allowed(token.fleets.as_deref()));
+    let created = utc(token.created_at);
+    let expires = time(token.expires_at);
+    let scopes = allowed(token.scopes.as_deref());
+    let fleets = allowed(token.fleets.as_deref());
     let person = token.person.as_ref().map(|person| person.name.clone()).unwrap_or_default();
     cells(&[&token.id, &token.role, &token.created_by, &token.remark, &created, &expires, &scopes, &fleets, &person])
 }

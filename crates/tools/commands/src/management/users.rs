@@ -51,7 +51,9 @@ fn list(arguments: &UserListArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let role = arguments.role.map(|role| role.to_model().to_string());
     let filters = parameters(&[("search", &arguments.search), ("role", &role)]);
-    let (mut objects, mut users, mut after) = (Vec::new(), Vec::new(), String::new());
+    let mut objects = Vec::new();
+    let mut users = Vec::new();
+    let mut after = String::new();
     loop {
         let page: Received<Users> = api.read(&format!("users?limit={PAGE_SIZE}{filters}{after}"))?;
         if arguments.api.json {
@@ -80,8 +82,10 @@ fn show(NamedArguments { name, api }: &NamedArguments) -> Result<(), Failure> {
 }
 
 fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(), Failure> {
-    let (name, role) = (&arguments.name, arguments.role.map(UserRole::to_model));
-    let (api, path) = (Api::new(&arguments.api)?, path(name));
+    let name = &arguments.name;
+    let role = arguments.role.map(UserRole::to_model);
+    let api = Api::new(&arguments.api)?;
+    let path = path(name);
     let exists = match api.get(&path) {
         Ok(_) => true,
         Err(failure) if matches!(failure.messages(), [why] if why.starts_with("404:")) => false,
@@ -103,7 +107,8 @@ fn set(Change { of: arguments, dry_run }: &Change<UserSetArguments>) -> Result<(
     if let Some(password) = &password {
         warn_about_password(name, password);
     }
-    let (name, role) = (printable(name), &user.body.role);
+    let name = printable(name);
+    let role = &user.body.role;
     let sentence = match (exists, keeps_password) {
         (false, _) => format!("{name} is added with role {role}"),
         (true, false) => format!("{name} has role {role} and the new password"),
@@ -156,7 +161,8 @@ fn read_only_line(input: impl Read) -> Result<String, String> {
 }
 
 fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
-    let (name, role) = (&arguments.name, arguments.role.to_model());
+    let name = &arguments.name;
+    let role = arguments.role.to_model();
     let password = password(&arguments.new)?;
     let body = json!(GivenUser { role: Some(role), password: Some(password.clone()), ..GivenUser::default() });
     // `If-None-Match` prevents overwriting an existing user's password.
@@ -173,8 +179,10 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
 }
 
 fn change_role(Change { of: arguments, dry_run }: &Change<UserRoleArguments>) -> Result<(), Failure> {
-    let (name, role) = (&arguments.name, arguments.role.to_model());
-    let (api, path) = (Api::new(&arguments.api)?, path(name));
+    let name = &arguments.name;
+    let role = arguments.role.to_model();
+    let api = Api::new(&arguments.api)?;
+    let path = path(name);
     // Fail if the user does not exist: creating one would require a password.
     api.get(&path)?;
     let body = json!(GivenUser { role: Some(role), ..GivenUser::default() });
@@ -217,7 +225,8 @@ fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {
     if let Some(password) = &arguments.new_password {
         return Ok(password.clone());
     }
-    let (mut line, mut input) = (Vec::new(), io::stdin().lock().take(PASSWORD_LINE_BYTES_MAX));
+    let mut line = Vec::new();
+    let mut input = io::stdin().lock().take(PASSWORD_LINE_BYTES_MAX);
     input.read_until(b'\n', &mut line).map_err(|error| Failure::io("cannot read standard input", &error))?;
     // A line feed has a second byte in little-endian UTF-16.
     if line.starts_with(&[0xFF, 0xFE]) && line.ends_with(b"\n") {

@@ -26,7 +26,9 @@ pub fn run(arguments: &PubArguments) -> Result<(), Failure> {
         return Err(Failure::new("properties require MQTT 5; remove them or --protocol 3.1.1"));
     }
     let payload = read_payload(arguments.payload.as_deref(), arguments.file.as_deref())?;
-    let (bytes, qos, topic) = (payload.len(), arguments.qos, printable(&arguments.topic));
+    let bytes = payload.len();
+    let qos = arguments.qos;
+    let topic = printable(&arguments.topic);
     let message = v5::Publish {
         retain: arguments.retain,
         pkid: if qos == 0 { 0 } else { PACKET_ID },
@@ -81,7 +83,8 @@ fn await_acknowledgement(connection: &mut Connection, qos: u8, deadline: Instant
 
 pub(crate) fn read_payload(text: Option<&OsStr>, file: Option<&Path>) -> Result<Vec<u8>, Failure> {
     let Some(path) = file else { return Ok(text.unwrap_or_default().as_bytes().to_vec()) };
-    let (mut bytes, limit) = (Vec::new(), u64::from(PACKET_BYTES_MAX));
+    let mut bytes = Vec::new();
+    let limit = u64::from(PACKET_BYTES_MAX);
     let read = match path.as_os_str() == "-" {
         true => io::stdin().take(limit + 1).read_to_end(&mut bytes),
         false => File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes)),

@@ -76,7 +76,9 @@ pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Message>, Fai
     let failed = |why| format!("cannot read from {}: {why}", arguments.from);
     let filters = arguments.filter.iter().map(|filter| v5::Filter::new(filter, wire::qos(0))).collect();
     connection.send_packet(v5::Packet::Subscribe(v5::Subscribe { pkid: PACKET_ID, filters, properties: None }))?;
-    let (mut messages, mut bytes, mut is_subscribed) = (BTreeMap::new(), 0, false);
+    let mut messages = BTreeMap::new();
+    let mut bytes = 0;
+    let mut is_subscribed = false;
     let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
     while let Some(packet) = connection.receive(Some(deadline)).map_err(failed)? {
         match packet {

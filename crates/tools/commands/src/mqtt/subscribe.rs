@@ -48,7 +48,8 @@ fn print_messages(
     suback_deadline: Instant,
     end: Option<Instant>,
 ) -> Result<(), Failure> {
-    let (mut subscribed, mut received) = (false, 0);
+    let mut subscribed = false;
+    let mut received = 0;
     let wanted = arguments.count.unwrap_or(u64::MAX);
     // Messages may arrive before SUBACK, which must still be checked.
     while !subscribed || received < wanted {

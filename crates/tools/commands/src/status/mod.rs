@@ -106,7 +106,9 @@ fn resolve(
 ) -> (Vec<String>, Vec<QueryResult>) {
     let (numbers, texts): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
     let first = query(&texts);
-    let (mut ids, mut outcomes, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut outcomes = Vec::new();
+    let mut changed = Vec::new();
     for ((number, text), mut outcome) in numbers.into_iter().zip(texts).zip(first) {
         // A 400 means that the line is too long for a client id, as a row with many columns can be.
         let is_unknown = matches!(

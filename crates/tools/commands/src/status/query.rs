@@ -100,7 +100,8 @@ pub(super) struct StatusClient {
 
 impl StatusClient {
     pub(super) fn new(target: &Target, retries: u8, timeout_ms: u64) -> Result<StatusClient, Failure> {
-        let (url, authorization) = (&target.url, target.authorization());
+        let url = &target.url;
+        let authorization = target.authorization();
         let agent = web_client::agent(url, target.ca_file.as_deref(), Duration::from_millis(timeout_ms))?;
         let base = url.trim_end_matches('/').to_owned();
         Ok(StatusClient { agent, base, authorization, retries, batch_unsupported: AtomicBool::new(false) })

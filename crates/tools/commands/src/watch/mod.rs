@@ -73,7 +73,8 @@ impl<'a> Watch<'a> {
             let mut received = false;
             let over = self.follow(place, &mut received, sink)?;
             if received {
-                (failed, reached) = (0, true);
+                failed = 0;
+                reached = true;
             }
             let url = &self.nodes[place].1.url;
             match over {
@@ -81,7 +82,8 @@ impl<'a> Watch<'a> {
                 StreamEnd::Gap(why) => {
                     // Discard the resume token and reconnect to the same node immediately, because any node can start a
                     // stream of new events.
-                    (self.from, reached) = (None, true);
+                    self.from = None;
+                    reached = true;
                     sink(self.gap_notice(&why))?;
                     continue;
                 }

@@ -150,7 +150,8 @@ mod tests {
         let actions = json!(["kafka:out", {"function": "republish", "args": args}]);
         let rules = json!({"data": [{"id": "r:1", "sql": "SELECT * FROM \"t\"", "actions": actions}]});
         let plan = import(&format!("\u{FEFF}{rules:#}").replace('\n', "\r\n")).unwrap();
-        let (sink, rule) = (&plan.resources[0].body, &plan.resources[1].body);
+        let sink = &plan.resources[0].body;
+        let rule = &plan.resources[1].body;
         assert_eq!(sink["topic"], "a/${payload.clientid}/${payload.payload.`x-y`}");
         assert_eq!(json!([sink["qos"], sink["value"], sink["skip_rules"]]), json!([1, "${payload}", true]));
         assert_eq!(json!([rule["dialect"], rule["sinks"]]), json!(["emqx", ["emqx-r-1.2"]]));

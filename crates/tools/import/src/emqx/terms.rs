@@ -30,7 +30,8 @@ impl Term {
 
 /// Returns each term with the line on which it starts.
 pub(super) fn parse(file: &TextFile) -> Result<Vec<(Location, Term)>, String> {
-    let (mut parser, mut terms) = (Parser { rest: &file.text, line: 1 }, Vec::new());
+    let mut parser = Parser { rest: &file.text, line: 1 };
+    let mut terms = Vec::new();
     loop {
         parser.skip_blanks();
         if parser.rest.is_empty() {

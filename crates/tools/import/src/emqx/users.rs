@@ -40,7 +40,9 @@ pub(super) fn read(
         }
         None => {}
     }
-    let (mut candidates, mut superusers, mut ordinary) = (Vec::new(), Vec::new(), Vec::new());
+    let mut candidates = Vec::new();
+    let mut superusers = Vec::new();
+    let mut ordinary = Vec::new();
     for record in records {
         if record.is_superuser { &mut superusers } else { &mut ordinary }.push(record.name.clone());
         match credential(&record, algorithm) {
@@ -56,7 +58,8 @@ pub(super) fn read(
 }
 
 fn credential(record: &Record, algorithm: Algorithm) -> Result<Credential, String> {
-    let (hash, salt) = (record.hash.as_str(), record.salt.as_str());
+    let hash = record.hash.as_str();
+    let salt = record.salt.as_str();
     let parsed = match algorithm {
         Algorithm::Salted(digest, position)
             if hash.is_empty() && ForeignHash::salted_digest(digest, position, &[], &record.password).is_ok() =>
@@ -139,7 +142,9 @@ fn read_csv(file: &TextFile, report: &mut Report) -> Result<Vec<Record>, String>
 
 /// Reads an array of objects, or one object per line. Objects are parsed one by one, to know their lines.
 fn read_json(file: &TextFile) -> Result<Vec<Record>, String> {
-    let (mut records, mut rest, mut line) = (Vec::new(), file.text.as_str(), 1);
+    let mut records = Vec::new();
+    let mut rest = file.text.as_str();
+    let mut line = 1;
     loop {
         let start = rest.trim_start_matches(|c: char| c.is_ascii_whitespace() || matches!(c, '[' | ',' | ']'));
         line += rest[..rest.len() - start.len()].matches('\n').count();

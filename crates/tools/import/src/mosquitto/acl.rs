@@ -70,7 +70,8 @@ impl<'a> Acl<'a> {
 
 /// A malformed line is an error, as in Mosquitto: it may have been meant to deny, or to begin another user's block.
 fn parse(file: &TextFile) -> Result<Acl<'_>, String> {
-    let (mut acl, mut user) = (Acl::default(), None);
+    let mut acl = Acl::default();
+    let mut user = None;
     for (at, line) in file.statements() {
         let malformed = |why: &str| format!("{at}: {why}{}", lookalike_hint(line));
         match first_word(line) {

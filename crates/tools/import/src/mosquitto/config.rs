@@ -91,7 +91,8 @@ pub(super) struct MosquittoConfig {
 
 impl MosquittoConfig {
     pub(super) fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<MosquittoConfig, String> {
-        let (file, directory) = (TextFile::read(files, path)?, path.with_file_name(""));
+        let file = TextFile::read(files, path)?;
+        let directory = path.with_file_name("");
         if file.text.trim().is_empty() {
             return Err(format!("{} is empty, so every topic would be allowed; check the file", file.whole()));
         }
@@ -108,8 +109,10 @@ impl MosquittoConfig {
 
     fn group(at: Location, settings: Vec<Setting>, report: &mut Report) -> MosquittoConfig {
         let per_listener = settings.iter().any(|one| one.key == "per_listener_settings" && one.value == "true");
-        let (mut broker, mut default_listener) = (Section::default(), Section::default());
-        let (mut listeners, mut bridges) = (Vec::<Block>::new(), Vec::<Block>::new());
+        let mut broker = Section::default();
+        let mut default_listener = Section::default();
+        let mut listeners = Vec::<Block>::new();
+        let mut bridges = Vec::<Block>::new();
         for setting in settings {
             let key = setting.key.as_str();
             let block = || Block { at: setting.at.clone(), value: setting.value.clone(), settings: Section::default() };
@@ -147,7 +150,8 @@ impl MosquittoConfig {
 /// Reads the `.conf` files of a directory, in Mosquitto's order: byte by byte in upper case, and of two equal letters
 /// the capital first.
 fn include(files: &dyn Files, include_dir: &Setting) -> Result<Vec<Setting>, String> {
-    let (at, directory) = (&include_dir.at, include_dir.path());
+    let at = &include_dir.at;
+    let directory = include_dir.path();
     let mut paths =
         files.list(&directory).map_err(|why| format!("{at}: cannot read {}: {why}", directory.display()))?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));

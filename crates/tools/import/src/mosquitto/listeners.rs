@@ -25,7 +25,9 @@ pub(super) struct Listeners<'a> {
 }
 
 pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) -> Listeners<'a> {
-    let (mut addresses, mut imported, mut tls) = (BTreeMap::new(), Vec::<&Block>::new(), None);
+    let mut addresses = BTreeMap::new();
+    let mut imported = Vec::<&Block>::new();
+    let mut tls = None;
     let mut proxied = Vec::new();
     // Of two listeners that conflict, the one that devices can reach is kept.
     let mut by_priority: Vec<&Block> = config.listeners.iter().collect();

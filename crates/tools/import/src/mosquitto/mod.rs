@@ -40,7 +40,8 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     let mut anonymous = false;
     if let Some(config) = &config {
         let listeners = listeners::translate(config, &mut plan.report);
-        (security, anonymous) = (listeners.security.clone(), listeners.anonymous);
+        security = listeners.security.clone();
+        anonymous = listeners.anonymous;
         let any_name = anonymous && ignores_user_names(&security, input);
         if input.passwords.is_none() && security.get("password_file").is_none() {
             plan.report.differs(&config.at, logins_without_passwords(&security, anonymous, any_name));

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn ci_skips_only_the_long_tests_and_the_scenarios_that_already_ran() {
-        let (core, rest) = (test(true).pop().unwrap(), ci_scenarios().pop().unwrap());
+        let core = test(true).pop().unwrap();
+        let rest = ci_scenarios().pop().unwrap();
         let (_, selected) = core.environment.iter().find(|(name, _)| *name == SCENARIO_FILTERS_VARIABLE).unwrap();
         let skipped = rest.arguments.iter().filter_map(|argument| argument.strip_prefix("--skip="));
         assert_eq!(skipped.collect::<Vec<_>>().join(" "), format!("{} {selected}", LONG_TESTS.join(" ")));

@@ -15,7 +15,8 @@ pub(crate) fn chart() -> Vec<Step> {
 
 /// Tests the chart on a real Kubernetes cluster. The earlier release's sources are next to its binary, `before`.
 pub(crate) fn kubernetes(before: &Path) -> Vec<Step> {
-    let (program, sources) = (before.display().to_string(), before.with_file_name("sources").display().to_string());
+    let program = before.display().to_string();
+    let sources = before.with_file_name("sources").display().to_string();
     let drill =
         step("kubernetes", &["target/debug/rollcall", &program, &sources], "read the logs in target/kubernetes/log/");
     // No timeout is set here: the script applies its own timeout to the test, excluding the time to build Kubernetes.

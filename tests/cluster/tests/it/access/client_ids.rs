@@ -75,7 +75,8 @@ fn http_accepts_the_same_client_ids_as_connect_on_every_node() {
 #[test]
 fn labels_need_no_keys_and_keys_come_with_a_warning() {
     let cluster = Cluster::start(one_node("[auth]\nauthenticators = ['device_secret', 'users']\n".to_owned()));
-    let (_online, file) = (occupy_client_ids(&cluster), tempfile::NamedTempFile::new().unwrap());
+    let _online = occupy_client_ids(&cluster);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let run = |arguments: &[&str]| {
         let (code, text) = outcome(cli(&cluster, (0, ADMIN), &[&["devices"], arguments].concat()).output());
         assert_eq!(code, Some(0), "{text}");
@@ -130,7 +131,8 @@ fn an_address_policy_applies_to_a_websocket_client_behind_a_trusted_proxy() {
         )
         .unwrap();
         assert!(BufReader::new(&stream).lines().any(|line| line.unwrap().is_empty()));
-        let (connect, mut frame) = (user_connect(Version::V5, "browser").bytes(), [0; 6]);
+        let connect = user_connect(Version::V5, "browser").bytes();
+        let mut frame = [0; 6];
         stream.write_all(&[&[0x82, 0x80 | connect.len() as u8, 0, 0, 0, 0], &connect[..]].concat()).unwrap();
         stream.read_exact(&mut frame).unwrap();
         frame[5]

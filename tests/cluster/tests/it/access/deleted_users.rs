@@ -65,7 +65,8 @@ fn a_shared_subscription_that_is_created_again_at_once_has_no_backlog() {
     let ends = ["clean start", "clean start without expiry", "new user", "new user and client id"];
     // Several rounds, because the leader's periodic check sometimes comes first.
     for (round, end) in ends.iter().cycle().take(3 * ends.len()).enumerate() {
-        let (id, topic) = (format!("member-{round}"), format!("jobs/{round}"));
+        let id = format!("member-{round}");
+        let topic = format!("jobs/{round}");
         let filter = format!("$share/g/{topic}");
         subscribed(&cluster, 1, &device("first", &id), &filter, 1).disconnect().unwrap();
         publish(&cluster, 0, &topic, 1, 0..1);

@@ -135,7 +135,8 @@ fn an_identity_reserves_its_client_id(cluster: &Cluster) {
     }
     assert!(run(cluster, &["refusals"]).contains("has a device identity"));
     let authorization = http::basic(USER.0, USER.1);
-    let (target, headers) = ("/topics/trams?client_id=tram", [("Authorization", authorization.as_str())]);
+    let target = "/topics/trams?client_id=tram";
+    let headers = [("Authorization", authorization.as_str())];
     assert_error(&http::post(cluster.nodes[0].addresses.http, target, &headers, b"forged").unwrap(), 403, "reserved");
     run(cluster, &["devices", "remove", "tram"]);
     cluster.connect_as(0, &other_user).ping().unwrap();

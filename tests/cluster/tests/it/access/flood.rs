@@ -113,7 +113,8 @@ fn let_in(cluster: &Cluster, client_id: &str) -> Connection {
 /// The longest that any of them waited, for its CONNACK and for the answer about itself, told by how many sockets the flood
 /// has opened meanwhile: those that the node has dealt with. They stay until all are in.
 fn healthy_ones(cluster: &Cluster, thread: usize, flood: &Flood) -> (usize, usize) {
-    let (mut connects, mut queries) = (0, 0);
+    let mut connects = 0;
+    let mut queries = 0;
     let mut there = Vec::new();
     for number in (thread..HEALTHY).step_by(THREADS) {
         let client_id = format!("healthy-{number}");
@@ -159,7 +160,8 @@ fn ten_thousand_unauthenticated_connections_do_not_block_clients() {
     let (connects, queries) = thread::scope(|scope| {
         let _stops = StopsThreads::by(|| state.over.store(true, SeqCst));
         for (count, says, is_mqtt) in KINDS {
-            let (to, state) = (if is_mqtt { addresses.mqtt } else { addresses.http }, &state);
+            let to = if is_mqtt { addresses.mqtt } else { addresses.http };
+            let state = &state;
             scope.spawn(move || flood(to, count, says, state));
         }
         deadline::until("the flood to stand", Duration::from_secs(60), || {
@@ -168,7 +170,8 @@ fn ten_thousand_unauthenticated_connections_do_not_block_clients() {
         });
         all_healthy_ones(&cluster, &state)
     });
-    let (opened, crowded_out) = (state.opened.load(SeqCst), unanswered(&cluster, "crowded_out"));
+    let opened = state.opened.load(SeqCst);
+    let crowded_out = unanswered(&cluster, "crowded_out");
     println!(
         "{opened} opened, {crowded_out} crowded out; at most {connects} opened until a CONNACK, {queries} until an answer"
     );

@@ -115,12 +115,15 @@ fn the_connect_rate_quota_follows_demand_across_nodes() {
     let limits = &[("connects_per_second", CONNECTS)];
     let cluster = Cluster::start(Options { limits, ..Options::beside_others() });
     for place in [0, 2, 1] {
-        let (over, let_in) = (AtomicBool::new(false), AtomicU32::new(0));
+        let over = AtomicBool::new(false);
+        let let_in = AtomicU32::new(0);
         let began = Instant::now();
         thread::scope(|scope| {
             let _stops = StopsThreads::by(|| over.store(true, SeqCst));
             for asker in 0..ASKERS {
-                let (cluster, over, let_in) = (&cluster, &over, &let_in);
+                let cluster = &cluster;
+                let over = &over;
+                let let_in = &let_in;
                 scope.spawn(move || {
                     for number in (0_u32..).take_while(|_| !over.load(SeqCst)) {
                         let one = connect(cluster, place, Version::V311, &format!("c{place}-{asker}-{number}"));
@@ -134,7 +137,8 @@ fn the_connect_rate_quota_follows_demand_across_nodes() {
                 if f64::from(let_in) <= allowed { Ok(()) } else { Err(format!("{let_in}, and {allowed} are allowed")) }
             });
             // The others keep a little for who comes first.
-            let (even, most) = (f64::from(CONNECTS / 3), f64::from(CONNECTS * 2 / 3));
+            let even = f64::from(CONNECTS / 3);
+            let most = f64::from(CONNECTS * 2 / 3);
             deadline::until(&format!("n{} has the part that it is asked for", place + 1), WITHIN, || {
                 let part = of_connects(&cluster, place, "rollcall_quota_grant_per_second")?;
                 let asked = of_connects(&cluster, place, "rollcall_quota_demand_per_second")?;

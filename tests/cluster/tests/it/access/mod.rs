@@ -97,7 +97,8 @@ fn a_block_rule_made_on_one_node_closes_clients_of_another_until_it_expires() {
     let mut events = watcher(&cluster, 0, "events", "$events/client_disconnected", 1);
     let bad = user_connect(Version::V5, "bad-5");
     let bad_3 = user_connect(Version::V311, "bad-3");
-    let (mut new, mut old) = (cluster.connect_as(2, &bad), cluster.connect_as(2, &bad_3));
+    let mut new = cluster.connect_as(2, &bad);
+    let mut old = cluster.connect_as(2, &bad_3);
     let mut good = cluster.connect(2, "good");
     let rule = json!({"kind": "client_id", "include": "bad*", "expires_in_s": BLOCKED_S});
     let operator = basic(OPERATOR.0, OPERATOR.1);

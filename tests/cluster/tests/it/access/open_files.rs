@@ -19,7 +19,8 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
     cluster.nodes[0].kill();
     cluster.nodes[0].limit_open_files(640);
     cluster.start_all();
-    let (mqtt, http) = (cluster.nodes[0].addresses.mqtt, cluster.nodes[0].addresses.http);
+    let mqtt = cluster.nodes[0].addresses.mqtt;
+    let http = cluster.nodes[0].addresses.http;
     let capacity = total(&cluster, 0, "rollcall_connections_capacity", "") as usize;
     let backend = Connect { clean: false, ..user_connect(Version::V311, "backend") };
     let mut subscriber = cluster.connect_as(1, &backend);
@@ -44,7 +45,8 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
     drop(with_backlog);
 
     let probe = |_| {
-        let (mut socket, mut response) = (TcpStream::connect(cluster.nodes[0].addresses.admin).unwrap(), [0; 1024]);
+        let mut socket = TcpStream::connect(cluster.nodes[0].addresses.admin).unwrap();
+        let mut response = [0; 1024];
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.write_all(b"GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n").unwrap();
         let length = socket.read(&mut response).unwrap();

@@ -10,7 +10,8 @@ const LIMIT: u32 = 60;
 /// Sends requests to one node after the other, more than the instance may take.
 fn assert_limited(send: impl Fn(usize) -> Response) {
     let began = Instant::now();
-    let (mut admitted, mut refused) = (0_u32, 0_u32);
+    let mut admitted = 0_u32;
+    let mut refused = 0_u32;
     while began.elapsed() < Duration::from_secs(3) {
         for place in 0..3 {
             let response = send(place);

@@ -99,7 +99,9 @@ fn the_quota_follows_demand_and_holds_through_a_crash_and_a_network_partition() 
     // A lease and its margin, until nobody else can use what a silent node had; and the election of a new leader.
     let after_a_lease = cluster.offline_within() + SETTLED_WITHIN;
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();
-    let (log, at, over) = (Log::default(), AtomicUsize::new(0), AtomicBool::new(false));
+    let log = Log::default();
+    let at = AtomicUsize::new(0);
+    let over = AtomicBool::new(false);
     thread::scope(|scope| {
         let _stops = StopsThreads::by(|| over.store(true, SeqCst));
         for _ in 0..ASKING {

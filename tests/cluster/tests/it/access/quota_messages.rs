@@ -100,7 +100,8 @@ fn the_message_rate_limit_is_enforced_and_signalled_per_mqtt_version() {
     // Of QoS 0 nobody hears anything; what is too much is dropped and counted.
     let before = dropped(&cluster);
     let (mut connection, _) = Connection::connect(nodes[0], &user_connect(Version::V5, "q0")).unwrap();
-    let (began, sent) = (Instant::now(), 20 * LIMIT);
+    let began = Instant::now();
+    let sent = 20 * LIMIT;
     for _ in 0..sent {
         connection.publish("quota/0", b"p").unwrap();
     }

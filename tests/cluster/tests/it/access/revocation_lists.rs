@@ -39,7 +39,8 @@ impl Socket {
     /// Sends the request, and reads up to the expected bytes.
     fn exchange(mut self, request: &[u8], expected: &[u8]) -> Socket {
         self.0.write_all(request).unwrap();
-        let (mut received, mut byte) = (Vec::<u8>::new(), [0_u8]);
+        let mut received = Vec::<u8>::new();
+        let mut byte = [0_u8];
         while !received.ends_with(expected) {
             let read = self.0.read_exact(&mut byte);
             assert!(read.is_ok(), "{read:?} after {:?}", String::from_utf8_lossy(&received));
@@ -118,7 +119,8 @@ fn revoke_beside_passwords_and_back_up(files: &Files) {
     quic.introduce(&user_connect(Version::V5, "quic")).unwrap();
 
     let config = || Arc::new(client_config(&ca, Some(&lost)).unwrap());
-    let (resuming, hello) = (config(), user_connect(Version::V311, "resumed").bytes());
+    let resuming = config();
+    let hello = user_connect(Version::V311, "resumed").bytes();
     Socket::open(ports[2].tls, &resuming).exchange(&hello, ACCEPTED).exchange(b"\xe0\x00", b"").assert_closed();
     let resumed = Socket::open(ports[2].tls, &resuming).exchange(&hello, ACCEPTED);
     assert_eq!(resumed.0.conn.handshake_kind(), Some(HandshakeKind::Resumed));

@@ -16,7 +16,8 @@ const REACHED_MIN: f64 = 0.9;
 /// Publishes as fast as it is let, for so long; how many were acknowledged.
 fn publish(connection: &mut Connection, last: &mut u16, lasts: Duration) -> u32 {
     let began = Instant::now();
-    let (mut acknowledged, mut under_way) = (0, 0);
+    let mut acknowledged = 0;
+    let mut under_way = 0;
     while began.elapsed() < lasts || under_way > 0 {
         if under_way < WINDOW && began.elapsed() < lasts {
             *last = last.checked_add(1).unwrap_or(1);

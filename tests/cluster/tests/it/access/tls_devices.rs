@@ -58,7 +58,8 @@ impl Files {
     }
 
     pub(super) fn tls_table(&self, name: &str) -> String {
-        let (own, ca) = (self.path(name), self.path("ca.pem"));
+        let own = self.path(name);
+        let ca = self.path("ca.pem");
         format!(
             "[[listeners.tls]]\ncert_file = '{own}.pem'\nkey_file = '{own}.pem.key'\nclient_ca_file = '{ca}'\n\
              client_certificate_v1 = true\n"
@@ -196,7 +197,8 @@ fn a_device_logs_in_by_the_name_that_haproxy_verified_only_if_that_is_enabled() 
     let files = Files::new();
     files.issue(FORBIDDEN_USER.0, &format!("{EC_KEY} {SIGNED}")).unwrap();
     for is_enabled in [true, false] {
-        let (mqtts, proxy) = (free_address(), free_address());
+        let mqtts = free_address();
+        let proxy = free_address();
         let listeners = format!(
             "mqtts = '{mqtts}'\nproxy_protocol_listeners = ['mqtt']\ntrusted_proxies = ['127.0.0.0/8']\n\
              proxy_certificate_name = {is_enabled}\n"

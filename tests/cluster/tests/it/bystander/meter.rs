@@ -47,7 +47,8 @@ pub(super) struct Meter {
 impl Meter {
     pub(super) fn start(cluster: &Cluster, watched: usize) -> Meter {
         let network = cluster.network.as_ref().unwrap();
-        let (switch, address) = (network.switch(), network.peer_address(watched).to_string());
+        let switch = network.switch();
+        let address = network.peer_address(watched).to_string();
         // Only a promiscuous bridge shows the packets that it forwards.
         tools::run("ip", &["-n", &switch, "link", "set", "peers", "promisc", "on"]).unwrap();
         let mut command = Command::new("ip");

@@ -45,7 +45,8 @@ fn a_bystander_does_no_work_for_other_nodes_clients_and_delays_none() {
     }
     let devices = size("ROLLCALL_DEVICES").unwrap_or(30);
     assert!(open_files::raised() > devices + 2 * ADDED_CONNECTIONS, "raise the limit of open files with ulimit -n");
-    let (nodes, partitions) = (size("ROLLCALL_NODES"), size("ROLLCALL_PARTITIONS").unwrap_or(1));
+    let nodes = size("ROLLCALL_NODES");
+    let partitions = size("ROLLCALL_PARTITIONS").unwrap_or(1);
     let cluster = Cluster::in_namespaces(Options {
         nodes: nodes.unwrap_or(4),
         partitions: partitions.try_into().unwrap(),
@@ -102,7 +103,8 @@ impl Scenario<'_> {
 
     /// Each device connects, subscribes, receives one message and drops its socket.
     fn count_devices(&mut self, count: usize, bystander: Option<usize>) {
-        let (cluster, has_bystander) = (self.cluster, bystander.is_some());
+        let cluster = self.cluster;
+        let has_bystander = bystander.is_some();
         let relayed_calls = || total(cluster, bystander.unwrap_or(0), "rollcall_mesh_relayed_total", "through");
         let relayed_before = relayed_calls();
         let mut measured = Vec::new();
@@ -117,20 +119,24 @@ impl Scenario<'_> {
             measured.push((profile, self.meter.measure(work, self.period / 8)));
         }
         // Last, so that an id which reaches the bystander late is counted too.
-        let (idle, count) = (self.idle(), count as f64);
+        let idle = self.idle();
+        let count = count as f64;
         println!("{} nodes, idle mesh: {:.0} bytes/s", self.cluster.nodes.len(), idle.mesh_bytes / idle.seconds);
         for (profile, traffic) in measured {
             let session = if profile.is_persistent { "persistent" } else { "clean" };
             let cost = traffic.beyond(idle);
-            let (bytes, ids) = (cost.mesh_bytes / count, cost.mesh_ids / count);
+            let bytes = cost.mesh_bytes / count;
+            let ids = cost.mesh_ids / count;
             println!("{session}, devices/ID/{}: {bytes:.0} mesh bytes and {ids:.1} ids per device", profile.level);
             if has_bystander {
-                let (bytes, ids) = (cost.watched_bytes / count, traffic.watched_ids / count);
+                let bytes = cost.watched_bytes / count;
+                let ids = traffic.watched_ids / count;
                 println!("  at the bystander: {bytes:.0} bytes and {ids:.2} ids");
             }
         }
         if has_bystander {
-            let (total, relayed) = (self.meter.total(), relayed_calls() - relayed_before);
+            let total = self.meter.total();
+            let relayed = relayed_calls() - relayed_before;
             assert_eq!(total.watched_ids, 0.0, "the bystander received client ids, and relayed {relayed} calls");
             // The idle rate is an estimate, so the traffic of one idle period is tolerated.
             let bytes = (total.beyond(idle).watched_bytes - idle.watched_bytes) / (count * PROFILES.len() as f64);
@@ -168,7 +174,8 @@ impl Scenario<'_> {
     }
 
     fn time_replies(&mut self, prefix: &str, profile: Profile) -> [Duration; REPLIES.len()] {
-        let (cluster, hosts) = (self.cluster, &self.hosts);
+        let cluster = self.cluster;
+        let hosts = &self.hosts;
         let (mut device, connack) = timed(|| Devices::connect(cluster, hosts, prefix, 1, profile));
         let ((), suback) = timed(|| device.subscribe());
         let ((), puback) = timed(|| device.receive_from(&mut self.backend));

@@ -30,8 +30,10 @@ fn measure(cluster: &Cluster, node: usize, rounds: usize) -> [Duration; 2] {
     });
     let mut backend = cluster.connect(node, "backend");
     backend.subscribe_at(&format!("cmd/{id}/+/reply"), 0).unwrap();
-    let (mut caller, call) = (Caller::connect(cluster, node), request(&id, PATIENT, PAYLOAD));
-    let (mut calls, mut exchanges) = (Vec::new(), Vec::new());
+    let mut caller = Caller::connect(cluster, node);
+    let call = request(&id, PATIENT, PAYLOAD);
+    let mut calls = Vec::new();
+    let mut exchanges = Vec::new();
     for round in 0..rounds {
         let began = Instant::now();
         caller.send(&call);

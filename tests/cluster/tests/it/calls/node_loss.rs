@@ -94,7 +94,8 @@ fn a_killed_node_causes_no_wrong_reply_and_no_false_not_sent() {
             connection.subscribe_at(&format!("cmd/d{device}/+"), 1).unwrap();
             connection
         });
-        let (killed, survivor) = (killed.clone(), cluster.nodes[survivors[device / 4 % 2]].addresses.mqtt);
+        let killed = killed.clone();
+        let survivor = cluster.nodes[survivors[device / 4 % 2]].addresses.mqtt;
         thread::spawn(move || {
             killed.wait();
             serve(device, first, survivor)
@@ -131,9 +132,11 @@ fn a_killed_node_causes_no_wrong_reply_and_no_false_not_sent() {
 
 /// `results` has the caller's node and the summary for each call, and `received` the calls of each device.
 fn check(results: &[(usize, String)], received: &[Vec<String>], victim: usize) {
-    let (mut tally, mut arrivals) = (BTreeMap::<&str, usize>::new(), 0);
+    let mut tally = BTreeMap::<&str, usize>::new();
+    let mut arrivals = 0;
     for (number, (node, summary)) in results.iter().enumerate() {
-        let (device, payload) = (number % received.len(), number.to_string());
+        let device = number % received.len();
+        let payload = number.to_string();
         let copies = received[device].iter().filter(|one| **one == payload).count();
         let is_answered = *summary == format!("200 answered d{device}:{payload}");
         let may_be_interrupted = match behaviour(device) {

@@ -91,7 +91,8 @@ fn a_waiting_call_accepts_the_reply_after_a_reboot(cluster: &Cluster) {
     let caller = Caller::start(cluster, 1, "reboots", &format!("wait=true&{PATIENT}"), "");
     let topic = reply_topic(&mut device);
     device.disconnect().unwrap();
-    let (mut other, mut device) = (cluster.connect(2, "other"), cluster.connect(2, "reboots"));
+    let mut other = cluster.connect(2, "other");
+    let mut device = cluster.connect(2, "reboots");
     deadline::until("the reply is accepted", TIMEOUT, || {
         other.publish_acknowledged(&topic, b"other", false)?;
         device.publish(&topic, b"back")?;

@@ -45,7 +45,9 @@ impl Run {
     /// Publishes numbers from 1 on, each at every QoS, as far as the gate is open.
     fn publish(&self, to: SocketAddr, last: u64) {
         let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
-        let (mut next, mut id, mut waiting) = (1, 0_u16, std::collections::BTreeSet::new());
+        let mut next = 1;
+        let mut id = 0_u16;
+        let mut waiting = std::collections::BTreeSet::new();
         let mut moved = Instant::now();
         while !self.over.load(SeqCst) && (next <= last || !waiting.is_empty()) {
             let open = self.gate.load(SeqCst).min(self.slowest() + AHEAD_MAX);
@@ -133,7 +135,8 @@ fn relayed_calls(cluster: &Cluster, place: usize, direction: &str) -> f64 {
 
 /// What a client of the far node sees while its node does not reach the near one.
 fn everything_works(cluster: &Cluster, near: usize, far: usize, round: usize) {
-    let (mut publisher, begun) = (cluster.connect(near, &format!("asks-{round}")), Instant::now());
+    let mut publisher = cluster.connect(near, &format!("asks-{round}"));
+    let begun = Instant::now();
     for number in 0..20 {
         let mut device = cluster.connect(far, &format!("device-{round}-{number}"));
         let subscribing = Instant::now();
@@ -227,7 +230,8 @@ fn undeliverable_messages_are_not_acknowledged_after_the_relay_node_dies() {
     let short_pause = Options { variables: &[("ROLLCALL_CLUSTER__PAUSE_MS", "1000")], ..Options::default() };
     let mut cluster = Cluster::in_namespaces(short_pause);
     let common = cluster.leader();
-    let (near, far) = ((common + 1) % 3, (common + 2) % 3);
+    let near = (common + 1) % 3;
+    let far = (common + 2) % 3;
     let mut subscriber = cluster.connect(far, "subscriber");
     assert_eq!(subscriber.subscribe_at("t", 1), Ok(Vec::new()));
     let mut publisher = cluster.connect(near, "publisher");

@@ -31,7 +31,8 @@ impl Clients {
     fn connect(cluster: &Cluster, node: usize, name: &'static str) -> Clients {
         let healthy = cluster.others(node);
         let session = |version, role: &str| persistent(version, &format!("{name}-{role}"));
-        let (reader, shared) = (session(Version::V311, "reader"), format!("$share/workers/{name}/jobs"));
+        let reader = session(Version::V311, "reader");
+        let shared = format!("$share/workers/{name}/jobs");
         let will = format!("{name}/will");
         let with_will = user_connect(Version::V311, &format!("{name}-with-will")).will(&will, "gone", 1, true);
         subscribed(cluster, healthy[0], &session(Version::V5, "offline"), "load", 1).disconnect().unwrap();

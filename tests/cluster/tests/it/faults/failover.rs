@@ -13,7 +13,8 @@ const INTERRUPTED_AT_MOST: Duration = Duration::from_secs(2);
 fn devices(cluster: &Cluster, prefix: &str, per_node: usize) -> Vec<(String, usize, Connection)> {
     (0..per_node * 3)
         .map(|number| {
-            let (id, place) = (format!("{prefix}-{number}"), number % 3);
+            let id = format!("{prefix}-{number}");
+            let place = number % 3;
             let connection = cluster.connect(place, &id);
             (id, place, connection)
         })

@@ -44,7 +44,8 @@ fn a_node_with_a_copied_data_directory_is_rejected_without_affecting_clients() {
 #[test]
 fn a_rolled_back_disk_is_rejected_and_an_empty_one_rejoins() {
     let mut cluster = Cluster::beside_others();
-    let (now, before) = (cluster.data_dir(2), cluster.data_dir(2).with_file_name("before"));
+    let now = cluster.data_dir(2);
+    let before = cluster.data_dir(2).with_file_name("before");
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].ended(REFUSED_WITHIN).success());
     copy(&now, &before);

@@ -53,12 +53,18 @@ fn a_paused_leader_never_serves_a_stale_read() {
         let leader = leader_of(&cluster, &id);
         let others = cluster.others(leader);
         let epoch = deadline::until("an answer", SOON, || cluster.ask(others[0], &id)).epoch.unwrap();
-        let (acknowledged, answers, stop) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicBool::new(false));
+        let acknowledged = AtomicBool::new(false);
+        let answers = AtomicUsize::new(0);
+        let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let _stops = StopsThreads::by(|| stop.store(true, Ordering::SeqCst));
             let readers: Vec<_> = (0..3)
                 .map(|place| {
-                    let (cluster, id, acknowledged, answers, stop) = (&cluster, &id, &acknowledged, &answers, &stop);
+                    let cluster = &cluster;
+                    let id = &id;
+                    let acknowledged = &acknowledged;
+                    let answers = &answers;
+                    let stop = &stop;
                     scope.spawn(move || read_all_the_time(cluster, place, id, (acknowledged, epoch), answers, stop))
                 })
                 .collect();
@@ -154,7 +160,9 @@ fn power_loss_of_one_node_and_silence_of_another_lose_nothing() {
     }
     let mut cluster = Cluster::on_disks(Options::default());
     for round in 0..3 {
-        let (dark, silent, left) = (round % 3, (round + 1) % 3, (round + 2) % 3);
+        let dark = round % 3;
+        let silent = (round + 1) % 3;
+        let left = (round + 2) % 3;
         let ids: Vec<String> = (0..9).map(|n| format!("acknowledged-{round}-{n}")).collect();
         let devices: Vec<_> = ids.iter().map(|id| cluster.connect(left, id)).collect();
         cluster.disks[dark].cut_power();

@@ -45,7 +45,8 @@ fn import(cluster: &Cluster, users: Range<u32>) {
     let users: Vec<Value> = users.map(|user| json!({ "username": username(user), "password_hash": HASH })).collect();
     let succeeded = |response: http::Response| if response.status == 200 { Ok(()) } else { Err(response.text()) };
     for batch in users.chunks(IMPORT_BATCH) {
-        let (admin, body) = (cluster.nodes[0].addresses.admin, json!({ "users": batch }).to_string());
+        let admin = cluster.nodes[0].addresses.admin;
+        let body = json!({ "users": batch }).to_string();
         until("the import", READY_WITHIN, || succeeded(http::post_json(admin, "/api/v1/users", &headers, &body)?));
     }
     for admin in cluster.nodes.iter().map(|node| node.addresses.admin) {
@@ -57,7 +58,8 @@ fn import(cluster: &Cluster, users: Range<u32>) {
 fn log_in(cluster: &Cluster, user: u32) -> impl Future<Output = Result<Instant, ConnectError>> + use<> {
     let target = cluster.nodes[user as usize % cluster.nodes.len()].addresses.mqtt;
     async move {
-        let (name, source) = (username(user), Ipv4Addr::new(127, 1, 0, 1 + (user % 250) as u8));
+        let name = username(user);
+        let source = Ipv4Addr::new(127, 1, 0, 1 + (user % 250) as u8);
         let connect = Connect::new(Version::V5, &name).account(Some(&name), Some(PASSWORD));
         MqttConnection::open(target, Some(source.into()), &connect, Instant::now() + LOGIN_TIMEOUT).await?;
         Ok(Instant::now())
@@ -66,7 +68,9 @@ fn log_in(cluster: &Cluster, user: u32) -> impl Future<Output = Result<Instant, 
 
 /// Returns the logins per second with a fixed number in flight.
 async fn measure_capacity(cluster: &Cluster, users: Range<u32>, in_flight: usize, duration: Duration) -> f64 {
-    let (started, mut logins, mut results) = (Instant::now(), JoinSet::new(), Vec::new());
+    let started = Instant::now();
+    let mut logins = JoinSet::new();
+    let mut results = Vec::new();
     for user in users.take_while(|_| started.elapsed() < duration) {
         logins.spawn(log_in(cluster, user));
         if logins.len() >= in_flight {
@@ -79,7 +83,8 @@ async fn measure_capacity(cluster: &Cluster, users: Range<u32>, in_flight: usize
 
 /// Starts the logins at a fixed rate, whatever their results. A success has its time since the start.
 async fn offer(cluster: &Cluster, users: Range<u32>, rate: f64) -> Vec<Result<Duration, ConnectError>> {
-    let (started, mut logins) = (Instant::now(), JoinSet::new());
+    let started = Instant::now();
+    let mut logins = JoinSet::new();
     for (index, user) in users.enumerate() {
         sleep_until(started + Duration::from_secs_f64(index as f64 / rate)).await;
         logins.spawn(log_in(cluster, user));
@@ -90,12 +95,14 @@ async fn offer(cluster: &Cluster, users: Range<u32>, rate: f64) -> Vec<Result<Du
 /// Queries the nodes in turn at a fixed rate, so that a stall fails every query that it delays.
 async fn query_status(cluster: &Cluster, duration: Duration) -> Vec<bool> {
     let query = |address: SocketAddr, user: u32| {
-        let (target, authorization) = (http::status_target(&username(user)), basic(USER.0, USER.1));
+        let target = http::status_target(&username(user));
+        let authorization = basic(USER.0, USER.1);
         let response =
             http::request_within(address, "GET", &target, &[("Authorization", &authorization)], QUERY_TIMEOUT);
         response.is_ok_and(|response| response.status == 200)
     };
-    let (started, mut queries) = (Instant::now(), JoinSet::new());
+    let started = Instant::now();
+    let mut queries = JoinSet::new();
     let addresses = cluster.nodes.iter().map(|node| node.addresses.http).cycle();
     for (index, address) in (0..).take_while(|index| QUERY_INTERVAL * *index < duration).zip(addresses) {
         sleep_until(started + QUERY_INTERVAL * index).await;
@@ -118,7 +125,8 @@ fn at_ten_times_the_login_capacity_admissions_and_status_queries_continue() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let wanted = seconds.map_or(Duration::from_millis(500), Duration::from_secs);
 
-    let (cores, calibration) = (std::thread::available_parallelism().unwrap().get(), wanted / 8);
+    let cores = std::thread::available_parallelism().unwrap().get();
+    let calibration = wanted / 8;
     let first = (RATE_PER_CORE_MAX * cores as f64 * calibration.as_secs_f64()) as u32;
     import(&cluster, 0..first);
     let capacity = runtime.block_on(measure_capacity(&cluster, 0..first, 2 * cores * nodes, calibration));

@@ -68,8 +68,10 @@ fn under_churn_and_messages_memory_disk_and_open_files_level_off() {
     }
     let minutes = scale("SOAK_MINUTES");
     let flags = minutes.map_or("--devices 20 --duration-s 2 --churn-s 1 --interval-ms 500".to_owned(), |minutes| {
-        let (devices, seconds) = (1_000, minutes * 60);
-        let (churn_s, interval_ms) = (devices * seconds / RECONNECTS, devices * seconds * 1_000 / MESSAGES);
+        let devices = 1_000;
+        let seconds = minutes * 60;
+        let churn_s = devices * seconds / RECONNECTS;
+        let interval_ms = devices * seconds * 1_000 / MESSAGES;
         format!(
             "--devices {devices} --connect-rate 50 --duration-s {seconds} --churn-s {churn_s} \
              --interval-ms {interval_ms} --payload-bytes {PAYLOAD_BYTES} --offline-percent 1"
@@ -78,7 +80,9 @@ fn under_churn_and_messages_memory_disk_and_open_files_level_off() {
     let cluster = Cluster::start(Options { variables: &[FEED_LIMIT], ..Options::server_defaults() });
     let mut bench = Bench::start(&cluster, ADMIN, &flags);
     bench.wait_for(CONNECTED);
-    let (started, mut samples, mut minute) = (Instant::now(), Vec::new(), 0);
+    let started = Instant::now();
+    let mut samples = Vec::new();
+    let mut minute = 0;
     // The progress lines, one every five seconds, pace the samples.
     loop {
         let sample = usage::measure(&cluster);

@@ -128,7 +128,8 @@ fn permitted(broker: SocketAddr) -> BTreeSet<String> {
 
 /// Sends a message in each direction of the bridge.
 fn assert_bridges(broker: SocketAddr, remote: SocketAddr, label: &str) {
-    let (mut near, mut far) = (connect(broker, "backend"), connect(remote, ""));
+    let mut near = connect(broker, "backend");
+    let mut far = connect(remote, "");
     near.subscribe(&format!("down/{label}")).unwrap();
     far.subscribe(&format!("site/up/{label}")).unwrap();
     near.publish(&format!("up/{label}"), b"up").unwrap();
@@ -168,7 +169,8 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     ];
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, variables, ..Options::beside_others() });
     let new = cluster.nodes[0].addresses.mqtt;
-    let (config, written) = (path("mosquitto.conf"), path("rollcall.toml"));
+    let config = path("mosquitto.conf");
+    let written = path("rollcall.toml");
     let arguments = ["mosquitto", "--config", &config, "--write-config", &written];
     let run = |arguments: &[&str]| outcome(cli(&cluster, (0, ADMIN), arguments).output());
 
@@ -191,7 +193,8 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
     let configuration = fs::read_to_string(&written).unwrap();
     assert!(configuration.contains("filter_at_delivery = true\nanonymous = true\nanonymous_outside_loopback = true"));
 
-    let (before, after) = (permitted(old), permitted(new));
+    let before = permitted(old);
+    let after = permitted(new);
     for expected in ["device1 logs in", "device500 publishes room/500", " receives public/news", "+ receives plus"] {
         assert!(before.contains(expected), "{expected}: {before:?}");
     }
@@ -201,7 +204,8 @@ fn one_command_imports_a_mosquitto_setup_and_both_brokers_behave_alike() {
 
     connect(old, "backend").publish_acknowledged("shared/kept", b"\xff\x00", true).unwrap();
     fs::write(path("password"), "secret-backend\r\n").unwrap();
-    let (from, password) = (format!("mqtt://{old}"), path("password"));
+    let from = format!("mqtt://{old}");
+    let password = path("password");
     let copy =
         ["retained", "--from", &from, "--from-user", "backend", "--from-password-file", &password, "--idle-s", "1"];
     assert_eq!(import(&cluster, &copy)["totals"], json!({"retained": {"created": 1}}));

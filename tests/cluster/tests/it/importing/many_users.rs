@@ -21,20 +21,24 @@ pub(crate) fn password_line(number: usize) -> String {
 #[test]
 fn many_users_are_imported_while_the_cluster_serves() {
     let users = std::env::var("ROLLCALL_IMPORT_USERS").map_or(DEFAULT_USERS, |text| text.parse().unwrap());
-    let (cluster, folder) = (Cluster::alone("measures latency during an import"), tempfile::tempdir().unwrap());
+    let cluster = Cluster::alone("measures latency during an import");
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("passwords");
     std::fs::write(&file, (0..users).map(password_line).collect::<String>()).unwrap();
     let arguments = ["mosquitto", "--passwords", file.to_str().unwrap()];
     let mut client = cluster.connect(1, "steady");
 
-    let (began, mut rounds, mut slowest) = (Instant::now(), 0, Duration::ZERO);
+    let began = Instant::now();
+    let mut rounds = 0;
+    let mut slowest = Duration::ZERO;
     let report = std::thread::scope(|scope| {
         let importing = scope.spawn(|| import(&cluster, &arguments));
         while !importing.is_finished() {
             let round_began = Instant::now();
             assert!(client.publish_acknowledged("load", b"x", false).unwrap() < 0x80);
             cluster.assert_online(&ALL, "steady", true);
-            (rounds, slowest) = (rounds + 1, slowest.max(round_began.elapsed()));
+            rounds = rounds + 1;
+            slowest = slowest.max(round_began.elapsed());
         }
         importing.join().unwrap()
     });
@@ -47,7 +51,8 @@ fn many_users_are_imported_while_the_cluster_serves() {
 
     assert_eq!(import(&cluster, &arguments)["totals"], json!({"users": {"unchanged": users}}));
     for (node, number) in ALL.into_iter().zip([0, users / 2, users - 1]) {
-        let (name, password) = (format!("device{number}"), format!("secret-{number}"));
+        let name = format!("device{number}");
+        let password = format!("secret-{number}");
         cluster.connect_as(node, &account_connect((&name, &password), Version::V5, &name)).disconnect().unwrap();
     }
 }

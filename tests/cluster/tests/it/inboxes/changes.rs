@@ -55,9 +55,11 @@ fn the_will_of_a_takeover_comes_first_at_any_mix_of_qos() {
     let cluster = Cluster::start(Options::beside_others());
     let mut home = subscribed(&cluster, 0, &persistent(Version::V5, "home"), "state/+", 1);
     for round in 0..ROUNDS {
-        let (topic, will_qos) = (format!("state/{round}"), u8::from(round % 4 > 0));
+        let topic = format!("state/{round}");
+        let will_qos = u8::from(round % 4 > 0);
         let plug = user_connect(Version::V5, &format!("plug-{round}")).will(&topic, "offline", will_qos, false);
-        let (_old, (mut new, _)) = (arrive(&cluster, 2, &plug), arrive(&cluster, usize::from(round % 3), &plug));
+        let _old = arrive(&cluster, 2, &plug);
+        let (mut new, _) = arrive(&cluster, usize::from(round % 3), &plug);
         new.send_publish(&topic, b"online", 1 - will_qos, 1).unwrap();
         let states = [(); 2].map(|()| next_message(&mut home, WITHIN).payload);
         assert_eq!(states, [&b"offline"[..], b"online"], "round {round}");

@@ -54,7 +54,8 @@ fn when_the_node_never_comes_back(cluster: &mut Cluster) {
     let heir = persistent(Version::V5, "heir");
     subscribed(cluster, 0, &heir, "wills", 1).disconnect().unwrap();
     let _doomed = cluster.connect_as(0, &user_connect(Version::V5, "doomed").will("wills", "gone", 1, false));
-    let (mut early, mut late) = (ten_messages(cluster, "early"), ten_messages(cluster, "late"));
+    let mut early = ten_messages(cluster, "early");
+    let mut late = ten_messages(cluster, "late");
     cluster.nodes[0].kill();
     early.collect(cluster, 1);
     cluster.wait_online(&[1, 2], "doomed", false, WITHIN);

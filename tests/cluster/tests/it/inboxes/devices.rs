@@ -78,7 +78,8 @@ pub(crate) fn number_of(message: &Delivered) -> u16 {
 /// The numbers of at least so many messages, with their handshakes finished.
 #[track_caller]
 pub(crate) fn take(connection: &mut Connection, count: usize) -> Vec<u16> {
-    let (mut numbers, mut unreleased) = (Vec::new(), BTreeSet::new());
+    let mut numbers = Vec::new();
+    let mut unreleased = BTreeSet::new();
     while numbers.len() < count || !unreleased.is_empty() {
         let packet = match connection.next(WITHIN) {
             Arrival::Packet(packet) if matches!(packet.kind(), kind::PUBLISH | kind::PUBREL) => packet,

@@ -89,8 +89,10 @@ impl Receiver {
 
     fn finish(mut self, cluster: &Cluster) {
         self.connection = resume(cluster, 2, &self.connect);
-        let (connection, version) = (&mut self.connection, self.connect.version);
-        let (release, again) = (next_packet(connection), next_packet(connection));
+        let connection = &mut self.connection;
+        let version = self.connect.version;
+        let release = next_packet(connection);
+        let again = next_packet(connection);
         assert_eq!((release.kind(), release.id()), (kind::PUBREL, self.ids[0]), "no PUBLISH after PUBREL");
         let message = again.delivered(version).unwrap();
         assert_eq!((number_of(&message), message.packet_id, message.dup), (1, Some(self.ids[1]), true));

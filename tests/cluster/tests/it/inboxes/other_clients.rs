@@ -64,7 +64,8 @@ fn bridge(cluster: &Cluster, port: u16, folder: &Path) -> Process {
     let mut addresses: Vec<String> = cluster.nodes.iter().map(|node| node.addresses.mqtt.to_string()).collect();
     let mut config = format!("listener {port} 127.0.0.1\nallow_anonymous true\nlog_type error\nset_tcp_nodelay true\n");
     for (id, topic) in [("outward", "bridge out 2"), ("inward", "bridge in 2 back/ \"\"")] {
-        let (list, (username, password)) = (addresses.join(" "), USER);
+        let list = addresses.join(" ");
+        let (username, password) = USER;
         config += &format!(
             "connection {id}\naddresses {list}\nround_robin true\nrestart_timeout 1\ncleansession false\n\
              try_private false\nnotifications false\nremote_clientid {id}\nremote_username {username}\n\
@@ -92,7 +93,8 @@ fn paho_mqtt_js_and_a_mosquitto_bridge_see_no_loss_or_duplicate_in_a_rolling_res
     }
     let (python, mqtt_js) = found.unwrap();
     let mut cluster = Cluster::beside_others();
-    let (folder, mosquitto) = (tempfile::tempdir().unwrap(), ports::free());
+    let folder = tempfile::tempdir().unwrap();
+    let mosquitto = ports::free();
     let nodes: Vec<u16> = cluster.nodes.iter().map(|node| node.addresses.mqtt.port()).collect();
     let _bridge = bridge(&cluster, mosquitto, folder.path());
     let pairs = [

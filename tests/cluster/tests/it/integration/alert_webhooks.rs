@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, io::Write as _};
 
 #[test]
 fn one_command_sends_offline_alerts_to_a_webhook() {
-    let (cluster, target) = (Cluster::start(Options::beside_others()), http_target());
+    let cluster = Cluster::start(Options::beside_others());
+    let target = http_target();
     target.respond_with(|request| Some(if request.headers.contains_key("x-key") { 200 } else { 401 }));
     let run = |line: &str, code: i32, expected: &str| {
         let words: Vec<&str> = ["alerts"].into_iter().chain(line.split(' ')).collect();
@@ -106,7 +107,9 @@ fn one_command_sends_offline_alerts_to_a_webhook() {
 fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
     // Two nodes have no replica of a partition, and must query the third.
     let options = || Options { replicas: 1, ..Options::beside_others() };
-    let (cluster, target, folder) = (Cluster::start(options()), http_target(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(options());
+    let target = http_target();
+    let folder = tempfile::tempdir().unwrap();
     let run = |cluster: &Cluster, line: &str| {
         deadline::until(line, WITHIN, || {
             let (exit, text) = outcome(cli(cluster, (0, ADMIN), &Vec::from_iter(line.split(' '))).output());
@@ -144,7 +147,8 @@ fn open_alerts_reach_a_late_webhook_on_request_and_again_after_a_restore() {
     assert_eq!((ids(&repeated, "alert_id"), repeated.len()), (open, 10));
 
     target.respond_with(|_| Some(503));
-    let (open, file) = (open_trucks(10..20), folder.path().join("backup"));
+    let open = open_trucks(10..20);
+    let file = folder.path().join("backup");
     run(&cluster, &format!("backup --output {}", file.display()));
     drop(cluster);
     let cluster = Cluster::awaiting_restore(options());

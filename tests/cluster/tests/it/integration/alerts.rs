@@ -28,7 +28,8 @@ fn from_stream(stream: &mut EventStream) -> Value {
 
 /// Collects events through the first one that passes the test. A stream's heartbeats are left out.
 fn collect(mut next: impl FnMut() -> Value, is_last: impl Fn(&Value) -> bool) -> Vec<Value> {
-    let (mut events, began) = (Vec::new(), Instant::now());
+    let mut events = Vec::new();
+    let began = Instant::now();
     while !events.last().is_some_and(&is_last) {
         assert!(began.elapsed() < WITHIN, "{events:?}");
         events.extend(Some(next()).filter(|event| event["event"].is_string()));
@@ -75,7 +76,9 @@ fn alerts_reach_each_channel_once_and_no_consumer_of_client_events() {
     let cluster = Cluster::start(Options { nodes: 4, ..Options::beside_others() });
     put_everywhere(&cluster, "fleets/trucks", &json!({"client_ids": ["truck*", "rollcall*"]}));
     run_rollcall_pub(&cluster);
-    let (sink, old_sink, http) = (http_target(), http_target(), cluster.nodes[0].addresses.http);
+    let sink = http_target();
+    let old_sink = http_target();
+    let http = cluster.nodes[0].addresses.http;
     let sql = "SELECT * FROM '$rollcall-alerts/#' WHERE fleet = 'trucks'";
     connect(&cluster, "alerts", sql, &json!({"type": "http", "url": sink.url()}));
     let sql = "SELECT * FROM '$events/#', '#' WHERE clientid = 'truck' AND topic != 'position'";

@@ -101,7 +101,8 @@ fn a_backlog_keeps_its_order_through_several_moves_and_a_failover() {
     while rounds.values().sum::<usize>() < 4 * PUBLISHERS {
         let message = next(&mut reader);
         let (topic, round) = message.split_once('=').unwrap();
-        let (round, expected) = (round.parse::<usize>().unwrap(), rounds.entry(topic.to_owned()).or_default());
+        let round = round.parse::<usize>().unwrap();
+        let expected = rounds.entry(topic.to_owned()).or_default();
         assert!(round <= *expected, "{message} arrived before round {expected}");
         *expected += usize::from(round == *expected);
     }

@@ -82,7 +82,8 @@ pub(super) fn connections_are_listed_with_the_time_online(cluster: &Cluster) {
     Client::clean(cluster, 0, "commuter").disconnect();
     drop(Client::clean(cluster, 2, "commuter"));
     let history = await_list(cluster, "clients/commuter/connections", "events", 4);
-    let (events, time) = (&history["events"], |index: usize| history["events"][index]["timestamp"].as_u64().unwrap());
+    let events = &history["events"];
+    let time = |index: usize| history["events"][index]["timestamp"].as_u64().unwrap();
     assert_eq!((&events[1]["reason"], &events[2]["node"]), (&json!("normal"), &json!("n3")), "{history}");
     assert_ne!(events[3]["reason"], "normal");
     assert_eq!(history["online_ms"], time(1) - time(0) + time(3) - time(2), "{history}");

@@ -13,7 +13,8 @@ use std::time::Duration;
 #[test]
 fn a_failed_sink_leaves_space_for_the_others() {
     let more = "[integration]\nspool_bytes = 1048576".to_owned();
-    let (cluster, target) = (start(Options { more, ..Options::beside_others() }), http_target());
+    let cluster = start(Options { more, ..Options::beside_others() });
+    let target = http_target();
     let down = json!({"type": "http", "url": target.url(), "enabled": false, "when_full": "drop"});
     connect(&cluster, "down", r#"SELECT * FROM "down""#, &down);
     let mut publisher = Client::clean(&cluster, 0, "publisher");
@@ -29,7 +30,8 @@ fn the_fullest_disk_limits_the_spools_on_every_node() {
     if !has_disks("spools on a small disk") {
         return;
     }
-    let (cluster, target) = (Cluster::on_disks(Options::beside_others()), http_target());
+    let cluster = Cluster::on_disks(Options::beside_others());
+    let target = http_target();
     connect(&cluster, "out", r#"SELECT * FROM "t""#, &json!({"type": "http", "url": target.url()}));
     let await_limit = |mib: std::ops::Range<u64>| {
         await_sink(&cluster, "out", WITHIN, |status| {

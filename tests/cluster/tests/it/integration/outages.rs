@@ -43,11 +43,12 @@ fn kill_leader(cluster: &mut Cluster) {
 /// Runs the faults while messages are published, and checks what the target has stored afterwards.
 fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
     let per_key = setting("ROLLCALL_SINK_MESSAGES", 4_000) / KEYS;
-    let (silence, limit) =
-        (Duration::from_secs(setting("ROLLCALL_SINK_SILENCE_S", 0)), RECOVERY + Duration::from_millis(per_key * 5));
+    let silence = Duration::from_secs(setting("ROLLCALL_SINK_SILENCE_S", 0));
+    let limit = RECOVERY + Duration::from_millis(per_key * 5);
     connect(cluster, "out", r#"SELECT * FROM "out""#, &target.sink());
     let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
-    let (pace, nodes) = (&Pace::default(), &nodes);
+    let pace = &Pace::default();
+    let nodes = &nodes;
     // Allows the next fifth of the messages, and returns once a tenth of that is acknowledged.
     let advance = |fifth: u64| {
         pace.allowed.store(per_key * (fifth + 1) / 5, Ordering::SeqCst);
@@ -94,7 +95,8 @@ fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
 }
 
 fn assert_complete_and_ordered(stored: Vec<Stored>, resends: &BTreeMap<String, Resends>, per_key: u64) {
-    let (total, mut by_identity) = (stored.len(), HashMap::new());
+    let total = stored.len();
+    let mut by_identity = HashMap::new();
     let mut seen: BTreeMap<String, (BTreeSet<u64>, u64)> = BTreeMap::new();
     for Stored { key, number, identity, .. } in stored {
         if let Some(first) = by_identity.insert(identity, (key.clone(), number)) {
@@ -115,7 +117,8 @@ fn assert_complete_and_ordered(stored: Vec<Stored>, resends: &BTreeMap<String, R
         assert_eq!(missing, [0; 0], "{key}: acknowledged messages are missing");
     }
     let acknowledged = KEYS * per_key;
-    let (resent, duplicates) = (by_identity.len() as u64 - acknowledged, total - by_identity.len());
+    let resent = by_identity.len() as u64 - acknowledged;
+    let duplicates = total - by_identity.len();
     println!(
         "{acknowledged} acknowledged, 0 missing, {resent} resent by publishers, {duplicates} duplicates with a known sequence number"
     );
@@ -189,8 +192,8 @@ fn run_two_way_bridge(cluster: &Cluster, mosquitto: &Mosquitto) {
     deadline::until("the source has subscribed", RECOVERY, || {
         Some(()).filter(|()| get(cluster, 0, "sources/down/status")["state"] == "connected").ok_or_else(String::new)
     });
-    let (mut here, mut there) =
-        (Client::clean(cluster, 1, "here").subscribed("both", 1, &[]), mosquitto.connect("there"));
+    let mut here = Client::clean(cluster, 1, "here").subscribed("both", 1, &[]);
+    let mut there = mosquitto.connect("there");
     here.publish(Publish::new("both", "from here").at(1, 1));
     await_sink(cluster, "up", WITHIN, |status| status["delivered"] == 1);
     // The source reads this after the echo of the first message.

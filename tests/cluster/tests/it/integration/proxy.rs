@@ -30,7 +30,8 @@ impl Shared {
         let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second.load(Ordering::SeqCst)) else {
             return;
         };
-        let (mut busy_until, now) = (self.busy_until[direction].lock().unwrap(), Instant::now());
+        let mut busy_until = self.busy_until[direction].lock().unwrap();
+        let now = Instant::now();
         let end = busy_until.unwrap_or(now).max(now) + Duration::from_micros(micros);
         *busy_until = Some(end);
         drop(busy_until);
@@ -51,7 +52,9 @@ impl Proxy {
             for client in listener.incoming().flatten().take_while(|_| !shared.is_stopped.load(Ordering::SeqCst)) {
                 let Ok(server) = TcpStream::connect(&target) else { continue };
                 for (direction, from, to) in [(0, &client, &server), (1, &server, &client)] {
-                    let (from, to, shared) = (from.try_clone().unwrap(), to.try_clone().unwrap(), shared.clone());
+                    let from = from.try_clone().unwrap();
+                    let to = to.try_clone().unwrap();
+                    let shared = shared.clone();
                     thread::spawn(move || copy(from, to, direction, &shared));
                 }
                 shared.streams.lock().unwrap().extend([client, server]);
@@ -97,7 +100,8 @@ impl Drop for Proxy {
 }
 
 fn copy(mut from: TcpStream, mut to: TcpStream, direction: usize, shared: &Shared) {
-    let (mut buffer, mut has_lost_bytes) = (vec![0; 64 << 10], false);
+    let mut buffer = vec![0; 64 << 10];
+    let mut has_lost_bytes = false;
     let _ = to.set_nodelay(true);
     while let Ok(length @ 1..) = from.read(&mut buffer) {
         let matches = |pattern: &mut &[u8]| buffer[..length].windows(pattern.len()).any(|window| window == *pattern);

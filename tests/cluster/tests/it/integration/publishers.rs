@@ -55,7 +55,9 @@ pub(super) fn publish(
     count: u64,
     pace: &Pace,
 ) -> Resends {
-    let (mut resends, mut acknowledged, mut nodes) = (Resends::default(), 0, nodes.iter().cycle().skip(first_node));
+    let mut resends = Resends::default();
+    let mut acknowledged = 0;
+    let mut nodes = nodes.iter().cycle().skip(first_node);
     let packet_id = |number: u64| (number % 60_000) as u16 + 1;
     while acknowledged < count && pace.abort.load(Ordering::SeqCst) == 0 {
         let Ok((mut connection, _)) =

@@ -157,8 +157,8 @@ fn a_failure_without_space_in_the_next_sink_does_not_block_its_topic(cluster: &C
 fn an_edit_under_traffic_repeats_no_message(cluster: &Cluster) {
     let sink = |version: u32| to("edited", json!({"user_properties": {"version": version.to_string()}}));
     connect(cluster, "edited", "SELECT * FROM 'edit'", &sink(0));
-    let (mut subscriber, mut publisher) =
-        (Reader::new(cluster, "watcher", "edited"), Client::clean(cluster, 0, "editor"));
+    let mut subscriber = Reader::new(cluster, "watcher", "edited");
+    let mut publisher = Client::clean(cluster, 0, "editor");
     for n in 1..20 {
         if n % 5 == 0 {
             put_everywhere(cluster, "sinks/edited", &sink(n));
@@ -171,7 +171,8 @@ fn an_edit_under_traffic_repeats_no_message(cluster: &Cluster) {
 fn a_cycle_of_two_full_spools_drains_and_ends(cluster: &Cluster) {
     let sink =
         |topic: &str, enabled: bool| to(topic, json!({"enabled": enabled, "spool_bytes_max": 65_536, "via_users": []}));
-    let (pairs, mut accepted) = ([("ping", "pong"), ("pong", "ping")], 0);
+    let pairs = [("ping", "pong"), ("pong", "ping")];
+    let mut accepted = 0;
     let (mut publisher, _) = arrive(cluster, 0, &user_connect(Version::V5, "player"));
     for (from, topic) in pairs {
         connect(cluster, from, &format!("SELECT * FROM '{from}'"), &sink(topic, false));
@@ -283,7 +284,8 @@ fn a_slow_subscriber_delays_only_its_topic_and_loses_nothing_under_reject() {
     let sink = to("out/${payload.to}", json!({"value": "${payload.n}"}));
     connect(&cluster, "out", "SELECT * FROM 'in'", &sink);
     let mut slow = Client::connect(&cluster, 2, &user_connect(Version::V311, "slow")).subscribed("out/slow", 1, &[]);
-    let (mut other, mut publisher) = (subscribe(&cluster, "other", "out/other"), Client::clean(&cluster, 0, "in"));
+    let mut other = subscribe(&cluster, "other", "out/other");
+    let mut publisher = Client::clean(&cluster, 0, "in");
     for (n, name) in ["slow"; 50].into_iter().chain(["other"]).enumerate() {
         publisher.publish(Publish::new("in", json!({"to": name, "n": n}).to_string()).at(1, 1));
     }
@@ -305,8 +307,8 @@ fn a_backlog_is_passed_by_other_topics_and_survives_an_idle_subscriber_and_an_ed
         to("out/${payload.topic}", json!({"value": "${payload.n}", "user_properties": {"version": version}}))
     };
     connect(&cluster, "out", "FOREACH payload.list DO item AS n, topic FROM 'in/+'", &sink("1"));
-    let (mut slow, mut other) =
-        (Reader::new(&cluster, "slow", "out/in/busy"), Reader::new(&cluster, "other", "out/in/other"));
+    let mut slow = Reader::new(&cluster, "slow", "out/in/busy");
+    let mut other = Reader::new(&cluster, "other", "out/in/other");
     let _idle = Client::clean(&cluster, 1, "idle").subscribed("out/#", 0, &[]);
     publish(&cluster, "burst", "in/busy", &json!({"list": Vec::from_iter(0..BACKLOG)}));
     let mut received = Vec::new();

@@ -17,7 +17,8 @@ fn json_body(request: &Request) -> Value {
 }
 
 pub(super) fn a_statement_selects_and_reshapes_messages(cluster: &Cluster) {
-    let (hot, raw) = (http_target(), http_target());
+    let hot = http_target();
+    let raw = http_target();
     let sql = r#"SELECT payload.temp AS t, clientid, username FROM "sensors/#" WHERE payload.temp > 30"#;
     connect(cluster, "hot", sql, &json!({"type": "http", "url": hot.url(), "headers": {"X-Id": "${clientid}"}}));
     connect(cluster, "raw", "select * from 'sensors/raw';", &json!({"type": "http", "url": raw.url()}));

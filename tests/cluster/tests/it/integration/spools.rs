@@ -118,7 +118,8 @@ fn drain(cluster: &Cluster, target: &HttpTarget, count: usize) {
 
 #[test]
 fn a_backlog_survives_replacing_every_disk_is_repaired_and_frees_its_space() {
-    let (mut cluster, target) = (start(Options::alone("saturates the disk with a backlog")), http_target());
+    let mut cluster = start(Options::alone("saturates the disk with a backlog"));
+    let target = http_target();
     let count = fill(&cluster, &target);
     for place in 0..3 {
         lose_disk(&mut cluster, place);
@@ -147,7 +148,8 @@ fn a_backlog_survives_a_power_loss_of_all_nodes() {
     if !has_disks("a power loss with a backlog") {
         return;
     }
-    let (mut cluster, target) = (Cluster::on_disks(Options::default()), http_target());
+    let mut cluster = Cluster::on_disks(Options::default());
+    let target = http_target();
     let count = fill(&cluster, &target);
     cluster.disks.iter().for_each(|disk| disk.cut_power());
     cluster.nodes.iter_mut().for_each(|node| node.kill());

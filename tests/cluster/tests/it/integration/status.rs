@@ -18,7 +18,8 @@ pub(super) type Statuses = BTreeMap<String, Value>;
 
 /// Compares with the status query, and returns the number of online clients.
 pub(super) fn compare(cluster: &Cluster, place: usize, exported: &Statuses) -> Result<usize, String> {
-    let (address, authorization) = (cluster.nodes[place].addresses.http, http::basic(USER.0, USER.1));
+    let address = cluster.nodes[place].addresses.http;
+    let authorization = http::basic(USER.0, USER.1);
     for ids in exported.keys().collect::<Vec<_>>().chunks(1_000) {
         let body = json!({"client_ids": ids}).to_string();
         let response = http::post_json(address, "/client-ids/status", &[("Authorization", &authorization)], &body)?;
@@ -73,7 +74,8 @@ fn one_node() -> Options {
 }
 
 fn start_with_consumer() -> (Cluster, Consumer) {
-    let (cluster, consumer) = (start(one_node()), Consumer { target: http_target(), statuses: Statuses::new() });
+    let cluster = start(one_node());
+    let consumer = Consumer { target: http_target(), statuses: Statuses::new() };
     connect(&cluster, "status", &format!("{STATUS_SQL} WHERE clientid <> 'format-probe'"), &consumer.sink(true));
     (cluster, consumer)
 }
@@ -167,7 +169,8 @@ fn an_initial_load_runs_when_it_is_turned_on_and_for_a_new_rule_or_target() {
         assert_eq!(consumer.compare(&cluster), Ok(clients), "{body}");
     };
     let mut other = Consumer { target: http_target(), statuses: Statuses::new() };
-    let (first, second) = (sink(&consumer.target), sink(&other.target));
+    let first = sink(&consumer.target);
+    let second = sink(&other.target);
     let rule = json!({"sql": format!("{STATUS_SQL} WHERE clientid LIKE 'a%'"), "sinks": ["status"]});
     assert_loads(&mut consumer, "sinks/status", first.clone(), 20);
     assert_loads(&mut consumer, "sinks/status", first, 0);

@@ -229,7 +229,8 @@ pub(super) struct Mosquitto {
 impl Mosquitto {
     pub(super) fn start(test: &str) -> Option<Self> {
         tools::available(test, "the package mosquitto", tools::program("mosquitto")).then_some(())?;
-        let (folder, address) = (tempfile::tempdir().unwrap(), SocketAddr::from(([127, 0, 0, 1], ports::free())));
+        let folder = tempfile::tempdir().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], ports::free()));
         let config = format!(
             "listener {} 127.0.0.1\nallow_anonymous true\nlog_type error\nuser root\nset_tcp_nodelay true\nmax_queued_messages 0\n\
              max_packet_size {RECORD_BYTES_MAX}\npersistence true\npersistence_location {}/\n",
@@ -237,7 +238,8 @@ impl Mosquitto {
             folder.path().display()
         );
         std::fs::write(folder.path().join("mosquitto.conf"), config).unwrap();
-        let (proxy, process) = (Proxy::start(loopback(), address.to_string()), spawn_mosquitto(&folder));
+        let proxy = Proxy::start(loopback(), address.to_string());
+        let process = spawn_mosquitto(&folder);
         let mosquitto = Mosquitto { proxy, address, process, folder };
         let mut collector = mosquitto.connect("collector");
         collector.subscribe_at("out", 1).unwrap();
@@ -288,7 +290,8 @@ impl Target for Mosquitto {
     fn read(&mut self) -> Vec<Stored> {
         let sentinel = user_connect(Version::V5, "sentinel").account(None, None);
         Connection::connect(self.address, &sentinel).unwrap().0.publish_acknowledged("out", b"", false).unwrap();
-        let (mut collector, mut all) = (self.connect("collector"), Vec::new());
+        let mut collector = self.connect("collector");
+        let mut all = Vec::new();
         loop {
             let packet = next_packet(&mut collector);
             collector.answer(&packet).unwrap();

@@ -79,7 +79,8 @@ fn a_skip_moves_only_the_listed_record_and_raises_an_alarm(cluster: &Cluster) {
 }
 
 fn rule_counters_are_summed_over_the_nodes(cluster: &Cluster) {
-    let (target, sql) = (http_target(), r#"SELECT * FROM "counted" WHERE payload.t > 30"#);
+    let target = http_target();
+    let sql = r#"SELECT * FROM "counted" WHERE payload.t > 30"#;
     connect(cluster, "hot", sql, &json!({"type": "http", "url": target.url()}));
     for (node, payload) in [r#"{"t":35}"#, r#"{"t":20}"#, r#"{"t":36}"#].into_iter().enumerate() {
         Client::clean(cluster, node, &format!("counted-{node}")).publish(Publish::new("counted", payload).at(1, 1));

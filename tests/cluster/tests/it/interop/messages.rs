@@ -28,7 +28,8 @@ fn assert_heard(id: &str, lines: &str) {
         heard.entry(topic).or_default().push(rest);
     }
     let numbers = |qos: usize| (0..NUMBERS).map(|number| format!("{qos} 0 {number}")).collect::<Vec<_>>();
-    let (at_1, at_2) = (numbers(1), numbers(2));
+    let at_1 = numbers(1);
+    let at_2 = numbers(2);
     let expected = BTreeMap::from([
         ("/kept", vec!["1 1 kept"]),
         ("/1", at_1.iter().map(String::as_str).collect()),
@@ -54,7 +55,8 @@ fn messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included
         };
         publish(&["-q", "1", "-r", "-t", &format!("{id}/kept"), "-m", "kept"], "");
 
-        let (filter, count) = (format!("{id}/#"), ARRIVALS.to_string());
+        let filter = format!("{id}/#");
+        let count = ARRIVALS.to_string();
         let listen = ["-q", "2", "-t", &filter, "-C", &count, "-W", "30", "-F", "%t %q %r %p"];
         let mut listening =
             start(&mut mosquitto("mosquitto_sub", at(SUBSCRIBER), version, &format!("{id}-sub"), &listen));
@@ -67,7 +69,8 @@ fn messages_of_mosquitto_clients_keep_their_qos_retained_ones_and_wills_included
         for qos in ["1", "2"] {
             publish(&["-q", qos, "-t", &format!("{id}/{qos}"), "-l"], &numbers);
         }
-        let (doomed_id, will) = (format!("{id}-doomed"), format!("{id}/will"));
+        let doomed_id = format!("{id}-doomed");
+        let will = format!("{id}/will");
         let dies = ["-t", "x", "--will-topic", &will, "--will-payload", "gone", "--will-qos", "2"];
         let doomed = start(&mut mosquitto("mosquitto_sub", at(DOOMED), version, &doomed_id, &dies));
         cluster.wait_online(&ALL, &doomed_id, true, SOON);

@@ -136,7 +136,8 @@ impl World {
 
 #[test]
 fn a_serving_cluster_follows_its_manifest() {
-    let (cluster, target) = (Cluster::beside_others(), HttpTarget::start(Ipv4Addr::LOCALHOST.into()));
+    let cluster = Cluster::beside_others();
+    let target = HttpTarget::start(Ipv4Addr::LOCALHOST.into());
     let mut world = World { cluster, checkout: Checkout::new(), target };
     world.a_wrong_file_names_its_line_and_changes_nothing();
     world.a_changed_secret_takes_effect();

@@ -17,7 +17,9 @@ pub(super) fn start(admin: SocketAddr) -> (String, Arc<AtomicUsize>) {
     let proxy = (format!("http://{}", listener.local_addr().unwrap()), changes.clone());
     thread::spawn(move || {
         for client in listener.incoming().map(Result::unwrap) {
-            let (node, counted, seen) = (TcpStream::connect(admin).unwrap(), changes.clone(), changes.clone());
+            let node = TcpStream::connect(admin).unwrap();
+            let counted = changes.clone();
+            let seen = changes.clone();
             copy_while(&client, &node, move |request| {
                 counted.fetch_add(usize::from(request.starts_with(b"POST /api/v1/manifest/users")), Ordering::SeqCst);
                 true
@@ -29,7 +31,9 @@ pub(super) fn start(admin: SocketAddr) -> (String, Arc<AtomicUsize>) {
 }
 
 fn copy_while(from: &TcpStream, to: &TcpStream, passes: impl Fn(&[u8]) -> bool + Send + 'static) {
-    let (mut from, mut to, mut buffer) = (from.try_clone().unwrap(), to.try_clone().unwrap(), [0; 4_096]);
+    let mut from = from.try_clone().unwrap();
+    let mut to = to.try_clone().unwrap();
+    let mut buffer = [0; 4_096];
     thread::spawn(move || {
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             if !passes(&buffer[..count]) || to.write_all(&buffer[..count]).is_err() {

@@ -30,14 +30,16 @@ table = "hot"
 
 #[test]
 fn an_export_recreates_its_cluster_and_a_second_apply_changes_nothing() {
-    let (users, checkout) = (size("ROLLCALL_APPLY_USERS").unwrap_or(DEFAULT_USERS), Checkout::new());
+    let users = size("ROLLCALL_APPLY_USERS").unwrap_or(DEFAULT_USERS);
+    let checkout = Checkout::new();
     let names = || (0..users).map(|number| format!("device{number}"));
     let entries: Vec<_> = names().map(|name| format!("{name} = {{}}")).collect();
     checkout.write("more.toml", &format!("{OTHER_KINDS}[users]\n{}", entries.join("\n")));
     let rows: Vec<_> = names().chain(["truck".to_owned()]).map(|name| format!("{name},hidden-{name}")).collect();
     checkout.write("passwords.csv", &format!("username,password\n{}", rows.join("\n")));
     let apply = |cluster: &Cluster, node: usize, line: &str| {
-        let (mut command, began) = (checkout.command(cluster, node, line), Instant::now());
+        let mut command = checkout.command(cluster, node, line);
+        let began = Instant::now();
         let secrets = ["ACCESS_KEYS_CI_SECRET_KEY", "SINKS_TABLE_PASSWORD", "SINKS_HOOK_TOKEN"];
         command.envs(secrets.map(|name| (name, "hidden-in-a-variable")));
         // No message matches a rule, so nothing is sent to this node's own port.

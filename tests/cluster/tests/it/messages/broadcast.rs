@@ -20,7 +20,8 @@ const ARRIVES_WITHIN: Duration = Duration::from_secs(60);
 type Subscriber = (Connection, u8);
 
 fn subscribed(cluster: &Cluster, number: usize) -> Subscriber {
-    let (node, qos) = (number % 3, u8::try_from(number / 3 % 3).unwrap());
+    let node = number % 3;
+    let qos = u8::try_from(number / 3 % 3).unwrap();
     let version = if number.is_multiple_of(2) { Version::V5 } else { Version::V311 };
     let connect = user_connect(version, &format!("listener-{number}")).keep_alive(0);
     let mut connection = cluster.connect_as(node, &connect);

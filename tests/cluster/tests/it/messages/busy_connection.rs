@@ -36,7 +36,8 @@ impl Busy<'_> {
     /// Fills the caches, and keeps publishing on another topic until the change is acknowledged.
     fn during<T: Send>(&mut self, change: impl FnOnce(&Cluster) -> T + Send) -> T {
         self.publish(WARM_UP).unwrap();
-        let (cluster, burst) = (self.cluster, Publish::new("noise", "").bytes(Version::V5).repeat(10));
+        let cluster = self.cluster;
+        let burst = Publish::new("noise", "").bytes(Version::V5).repeat(10);
         let (done, result) = mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(move || done.send(change(cluster)).unwrap());
@@ -120,7 +121,8 @@ fn recording(busy: &mut Busy<'_>, path: &str, body: &Value, mut recorded: impl F
 }
 
 fn rule(busy: &mut Busy<'_>) {
-    let (target, mut bodies) = (HttpTarget::start(Ipv4Addr::LOCALHOST.into()), String::new());
+    let target = HttpTarget::start(Ipv4Addr::LOCALHOST.into());
+    let mut bodies = String::new();
     put_rule(busy.cluster, "sinks/target", &json!({"type": "http", "url": target.url()}));
     let rule = json!({"sql": format!("SELECT payload FROM \"{TOPIC}\""), "sinks": ["target"]});
     recording(busy, "rules/export", &rule, || {
@@ -173,7 +175,8 @@ fn policies(busy: &mut Busy<'_>, subscriber: &mut Client) {
 fn block_rule(busy: &mut Busy<'_>, subscriber: &mut Client) {
     busy.put("block-rules/busy", &json!({"kind": "client_id", "include": PUBLISHER}));
     busy.publish("blocked").unwrap_err();
-    let (address, connect) = (busy.cluster.nodes[0].addresses.mqtt, user_connect(Version::V5, PUBLISHER));
+    let address = busy.cluster.nodes[0].addresses.mqtt;
+    let connect = user_connect(Version::V5, PUBLISHER);
     assert_eq!(Connection::connect(address, &connect).err(), Some(Refused::Code(BANNED)));
     delete(busy.cluster, "block-rules/busy");
     assert_ne!(Connection::connect(address, &connect).err(), Some(Refused::Code(BANNED)));

@@ -25,7 +25,8 @@ fn a_flooding_publisher_starves_no_other() {
     let options =
         Options { nodes: 1, replicas: 1, lease_ms: 20_000, messages_per_second: 0, ..Options::beside_others() };
     let cluster = Cluster::start(Options { variables: &[ONE_WORKER], ..options });
-    let (node, connect) = (&cluster.nodes[0], |id| user_connect(Version::V311, id));
+    let node = &cluster.nodes[0];
+    let connect = |id| user_connect(Version::V311, id);
     let mut observer = subscribed(&cluster, 0, &connect("observer"), "+", 0);
     let [mut flooder, mut quiet] = ["flooder", "quiet"].map(|id| arrive(&cluster, 0, &connect(id)).0);
     node.pause();

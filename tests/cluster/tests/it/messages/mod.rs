@@ -78,7 +78,8 @@ impl Run {
     fn publish(&self, to: SocketAddr, numbers: u64) {
         let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
         let mut waiting = BTreeSet::new();
-        let (mut next, mut id) = (0, 0_u16);
+        let mut next = 0;
+        let mut id = 0_u16;
         let mut moved = Instant::now();
         while next <= numbers || !waiting.is_empty() {
             if next <= numbers && waiting.len() < WINDOW && (next == numbers || next < self.limit()) {
@@ -183,7 +184,8 @@ fn assert_stream(who: &str, heard: &Heard, subscribed: u8, expected: impl Fn(&[u
 fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
     let numbers = std::env::var(NUMBERS_VARIABLE).map_or(NUMBERS, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start(Options { messages_per_second: 0, ..Options::beside_others() });
-    let (run, nodes) = (Run::default(), [1, 2]);
+    let run = Run::default();
+    let nodes = [1, 2];
     run.gate.store(numbers * 3 / 4, SeqCst);
     let to = cluster.nodes[0].addresses.mqtt;
     let connect = |node: usize, qos: u8| {
@@ -217,7 +219,8 @@ fn a_node_crash_loses_duplicates_or_reorders_no_message_at_any_qos_pair() {
                 .map(|(connection, qos)| hear(connection, place, qos, Heard::default()))
                 .collect::<Vec<_>>()
         };
-        let (living, dying) = (listen(0), listen(1));
+        let living = listen(0);
+        let dying = listen(1);
         let publisher = scope.spawn(move || run.publish(to, numbers));
 
         deadline::until("half of the messages are sent", Duration::from_secs(10 + numbers / 50), || {

@@ -19,7 +19,8 @@ pub(crate) fn retain(cluster: &Cluster, place: usize, round: &str) -> BTreeMap<S
     let mut publisher = cluster.connect(place, &format!("publisher-{round}"));
     let mut kept = BTreeMap::new();
     for number in 0..TOPICS {
-        let (topic, payload) = (format!("plant/{number}/state"), format!("{round}-{number}"));
+        let topic = format!("plant/{number}/state");
+        let payload = format!("{round}-{number}");
         let code = publisher.publish_acknowledged(&topic, payload.as_bytes(), true).unwrap();
         assert!(ACCEPTED.contains(&code), "{topic}: {code:#x}");
         kept.insert(topic, payload.into_bytes());

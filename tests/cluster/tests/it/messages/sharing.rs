@@ -80,7 +80,8 @@ fn publish_all(publisher: &mut Connection, name: &str, numbers: std::ops::Range<
         if next < numbers.end && under_way < WINDOW {
             let id = u16::try_from(next + 1).unwrap();
             publisher.send_publish(&topic, format!("{name}-{next}").as_bytes(), 1, id).unwrap();
-            (next, under_way) = (next + 1, under_way + 1);
+            next = next + 1;
+            under_way = under_way + 1;
             continue;
         }
         match publisher.next(STANDS_STILL_AT_MOST) {

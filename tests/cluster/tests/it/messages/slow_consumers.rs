@@ -25,7 +25,8 @@ const WITHIN: Duration = Duration::from_secs(10);
 fn publish(to: SocketAddr, published: &AtomicU16) -> Duration {
     let (mut connection, _) = Connection::connect(to, &user_connect(Version::V5, "publisher")).unwrap();
     let begun = Instant::now();
-    let (mut sent, mut acknowledged) = (0, 0);
+    let mut sent = 0;
+    let mut acknowledged = 0;
     while acknowledged < NUMBERS {
         if sent < NUMBERS && sent - acknowledged < WINDOW {
             sent += 1;
@@ -52,7 +53,8 @@ fn keep_pace(has_fallen_behind: bool) {
 
 /// Takes all numbers, one after another.
 fn consume(connection: &mut Connection, published: &AtomicU16) -> Vec<u16> {
-    let (mut heard, mut has_fallen_behind) = (Vec::new(), false);
+    let mut heard = Vec::new();
+    let mut has_fallen_behind = false;
     while heard.last() != Some(&NUMBERS) {
         match connection.next(WITHIN) {
             Arrival::Packet(packet) if packet.kind() == kind::PUBLISH => {
@@ -74,7 +76,8 @@ fn a_publisher_is_slowed_down_to_the_pace_of_a_consumer_on_another_node() {
     let cluster = Cluster::start(Options { limits, messages_per_second: 0, ..Options::beside_others() });
     let mut consumer = cluster.connect_as(1, &user_connect(Version::V311, "consumer"));
     assert_eq!(consumer.subscribe_at("slow", 1), Ok(Vec::new()));
-    let (to, published) = (cluster.nodes[0].addresses.mqtt, &AtomicU16::new(0));
+    let to = cluster.nodes[0].addresses.mqtt;
+    let published = &AtomicU16::new(0);
     let (heard, took) = std::thread::scope(|scope| {
         let publisher = scope.spawn(move || publish(to, published));
         let heard = consume(&mut consumer, published);

@@ -45,13 +45,16 @@ struct Loads {
 impl Model {
     /// The violations that a checkpoint with these counters would find.
     pub(super) fn account(&self, counters: &Counters) -> Violations {
-        let (mut violations, loads) = (Violations::default(), self.loads());
-        let (mut full, mut expired) = (0, 0);
+        let mut violations = Violations::default();
+        let loads = self.loads();
+        let mut full = 0;
+        let mut expired = 0;
         for (recipient, debts) in self.debts() {
             let (expiring, debts): (Vec<_>, Vec<_>) =
                 debts.into_iter().partition(|debt| self.messages[debt.message].message.expires);
             expired += expiring.len();
-            let (mut dropped, mut dropped_by_inbox) = (0, 0);
+            let mut dropped = 0;
+            let mut dropped_by_inbox = 0;
             let mut debts: Vec<_> = debts.iter().map(|debt| (self.overflow(recipient, debt, &loads), debt)).collect();
             debts.sort_by_key(|(overflow, _)| *overflow);
             for (overflow, debt) in debts {
@@ -74,8 +77,8 @@ impl Model {
             }
         }
         let before = &self.round.counters_before;
-        let (full_counted, expired_counted) =
-            (counters.full.saturating_sub(before.full), counters.expired.saturating_sub(before.expired));
+        let full_counted = counters.full.saturating_sub(before.full);
+        let expired_counted = counters.expired.saturating_sub(before.expired);
         if !self.round.disturbed && (full_counted < full || full_counted + expired_counted < full + expired) {
             violations.add(Rule::Uncounted, "rollcall_messages_dropped_total".to_owned(), || {
                 format!(
@@ -142,7 +145,8 @@ impl Model {
     /// connection.
     fn debt(&self, message: MessageId, recipient: Recipient, candidates: &[(usize, &Subscription)]) -> Option<Debt> {
         let published = &self.messages[message];
-        let (routing, until_now) = (routing(published), published.sent..NEVER);
+        let routing = routing(published);
+        let until_now = published.sent..NEVER;
         let is_certain = |one: &Subscription| {
             covers(&one.must, &routing) && one.verdicts(&published.message, routing.clone()).all(|accepts| accepts)
         };
@@ -200,7 +204,8 @@ impl Model {
         if debt.protected {
             return 0;
         }
-        let (mut offered, mut free) = (0, 0);
+        let mut offered = 0;
+        let mut free = 0;
         for (index, capacity) in &debt.capacities {
             let own = match recipient {
                 Recipient::Session(_) => loads.sessions[*index],

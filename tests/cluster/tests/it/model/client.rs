@@ -121,7 +121,8 @@ impl<'a> Client<'a> {
 
     /// Like all methods that wait, it returns `None` once the run has stopped.
     fn act(&mut self, action: Action) -> Option<()> {
-        let (client, version) = (self.id, self.profile.version);
+        let client = self.id;
+        let version = self.profile.version;
         match action {
             Action::Connect { node, clean_start } => {
                 self.node = node;
@@ -162,7 +163,8 @@ impl<'a> Client<'a> {
                 }
             }
             Action::Publish { topic, qos, count, style } => {
-                let (retain, expires) = (style == Style::Retained, style == Style::Expiring && version == Version::V5);
+                let retain = style == Style::Retained;
+                let expires = style == Style::Expiring && version == Version::V5;
                 for number in 0..count {
                     let topic = if retain { format!("{topic}/{client}/{number}") } else { topic.to_owned() };
                     let mut message = Message { publisher: client, topic, qos, retain, expires, ..Message::default() };
@@ -213,7 +215,8 @@ impl<'a> Client<'a> {
     /// Tries node after node, and returns whether it took more than one attempt. An earlier connection stays open until then.
     fn connect(&mut self, clean_start: bool, will: Option<(MessageId, &Message)>) -> Option<bool> {
         let _displaced = self.leave();
-        let (mut retried, mut uncertain) = (false, false);
+        let mut retried = false;
+        let mut uncertain = false;
         let (connection, connack, user) = loop {
             self.running()?;
             let user = self.current_user();
@@ -230,7 +233,8 @@ impl<'a> Client<'a> {
                 }
             }
             will.into_iter().for_each(|(id, _)| self.record(Event::Resending(id)));
-            (retried, self.node) = (true, self.node + 1);
+            retried = true;
+            self.node = self.node + 1;
             pause(RECONNECT_DELAY);
         };
         let present = connack.session_present;
@@ -241,7 +245,9 @@ impl<'a> Client<'a> {
         }
         let receive_maximum = properties::number(&connack.properties, RECEIVE_MAXIMUM);
         self.window = receive_maximum.map_or(WINDOW_MAX, |maximum| WINDOW_MAX.min(maximum as usize));
-        (self.connection, self.wants_connection, self.user) = (Some(connection), true, user);
+        self.connection = Some(connection);
+        self.wants_connection = true;
+        self.user = user;
         self.resume();
         Some(retried)
     }

@@ -38,15 +38,18 @@ pub(super) struct Outcome {
 /// Continues after a violation, so that the outcome has all of them. Only an operation that does not finish ends the run.
 pub(super) fn run(cluster: &mut Cluster, plan: &Plan) -> Outcome {
     let shared = &Shared::default();
-    let (began, mut started) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut started = Vec::new();
     let violations = std::thread::scope(|scope| {
         let _stops = StopsThreads::by(|| shared.stopped.store(true, SeqCst));
         let spawn = |id| {
-            let ((commands, inbox), (confirm, done)) = (sync_channel(1), sync_channel(1));
+            let (commands, inbox) = sync_channel(1);
+            let (confirm, done) = sync_channel(1);
             scope.spawn(move || Client::new(id, shared).run(&inbox, &confirm));
             Handle { commands, done, acks: Acks::Prompt }
         };
-        let (operator, clients) = (Operator::new(cluster, shared), (0..CLIENTS.len()).map(spawn).collect());
+        let operator = Operator::new(cluster, shared);
+        let clients = (0..CLIENTS.len()).map(spawn).collect();
         let mut driver = Driver { shared, operator, clients, model: Model::new(plan.queue_full) };
         let finished = catch_unwind(AssertUnwindSafe(|| {
             (0..CLIENTS.len()).for_each(|client| driver.command(client, Command::GoOnline));
@@ -106,18 +109,21 @@ impl Driver<'_> {
     }
 
     fn await_publishers(&self) {
-        let (mut answers, mut answered) = (0, Instant::now());
+        let mut answers = 0;
+        let mut answered = Instant::now();
         while unfinished(self.shared) > 0 && answered.elapsed() < BLOCKED_TIMEOUT {
             deadline::pause();
             let latest = self.shared.answers.load(SeqCst);
             if latest != answers {
-                (answers, answered) = (latest, Instant::now());
+                answers = latest;
+                answered = Instant::now();
             }
         }
     }
 
     fn idle(&mut self) {
-        let (began, mut lengths) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut lengths = None;
         while began.elapsed() < IDLE_TIMEOUT {
             let latest = self.operator.observe().ok().map(|(lengths, _)| lengths);
             if latest.is_some() && latest == lengths {
@@ -184,11 +190,13 @@ impl Driver<'_> {
     fn await_silence(&mut self, mut is_done: impl FnMut(&mut Self) -> bool) {
         let timeout = if self.model.violations.is_empty() { SILENCE_TIMEOUT } else { SILENCE_TIMEOUT_AFTER_FAILURE };
         let began = Instant::now();
-        let (mut last_event, mut last_check) = (began, began);
+        let mut last_event = began;
+        let mut last_check = began;
         while began.elapsed() < CHECKPOINT_TIMEOUT {
             deadline::pause();
             if self.update_model() {
-                (last_event, last_check) = (Instant::now(), Instant::now());
+                last_event = Instant::now();
+                last_check = Instant::now();
             } else if last_check.elapsed() >= CHECK_INTERVAL.max(last_event.elapsed() / 4) {
                 let is_last = last_event.elapsed() >= timeout;
                 if (is_done(self) || is_last) && self.shared.history.since(self.model.now).is_empty() {

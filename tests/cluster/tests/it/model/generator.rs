@@ -119,13 +119,16 @@ impl Generator {
     }
 
     fn subscribe_any(&mut self) {
-        let (client, filter) = (self.below(CLIENTS.len()), self.pick(&FILTERS));
+        let client = self.below(CLIENTS.len());
+        let filter = self.pick(&FILTERS);
         let qos = self.qos(u8::from(filter.starts_with("$share/")));
         self.act(client, Action::Subscribe { filter, qos });
     }
 
     fn publish_any(&mut self, count: u32, style: Style) {
-        let (client, topic, qos) = (self.below(CLIENTS.len()), self.pick(&TOPICS), self.pick(&[0, 1, 1, 2, 2]));
+        let client = self.below(CLIENTS.len());
+        let topic = self.pick(&TOPICS);
+        let qos = self.pick(&[0, 1, 1, 2, 2]);
         self.act(client, Action::Publish { topic, qos, count, style });
     }
 
@@ -136,14 +139,16 @@ impl Generator {
             self.act(*client, Action::Subscribe { filter: "flow/a", qos: 0 });
         }
         for _ in 0..12 {
-            let (client, qos) = (self.pick(&subscribers), self.qos(1));
+            let client = self.pick(&subscribers);
+            let qos = self.qos(1);
             let changes = if self.one_in(2) {
                 [Action::Subscribe { filter: "flow/a", qos }, Action::Subscribe { filter: "flow/a", qos: 0 }]
             } else {
                 [Action::Subscribe { filter: "flow/+", qos }, Action::Unsubscribe { filter: "flow/+" }]
             };
             for change in changes {
-                let (publisher, qos) = (self.other_than(&subscribers), self.qos(1));
+                let publisher = self.other_than(&subscribers);
+                let qos = self.qos(1);
                 self.act(publisher, Action::Publish { topic: "flow/a", qos, count: 8, style: Style::Paced });
                 self.act(client, change);
             }
@@ -158,8 +163,11 @@ impl Generator {
             self.act(*client, Action::Subscribe { filter: "will/#", qos });
         }
         for _ in 0..12 {
-            let (device, from, to) = (self.other_than(&watchers), self.node(), self.node());
-            let (will_qos, qos) = (self.pick(&[0, 1, 1, 2]), self.pick(&[0, 0, 1, 2]));
+            let device = self.other_than(&watchers);
+            let from = self.node();
+            let to = self.node();
+            let will_qos = self.pick(&[0, 1, 1, 2]);
+            let qos = self.pick(&[0, 0, 1, 2]);
             self.act(device, Action::Takeover { from, to, will_qos, qos });
         }
         self.finish(&watchers, "will/#");
@@ -208,14 +216,15 @@ impl Generator {
             (true, false) => CONNECTED_EXTRA + self.pick(&[QUEUE_LIMIT / 2, QUEUE_LIMIT / 2, QUEUE_LIMIT * 2]),
             (false, _) => self.pick(&[QUEUE_LIMIT / 2, QUEUE_LIMIT * 3 / 2, QUEUE_LIMIT * 3]),
         };
-        let (publisher, qos) =
-            (self.other_than(&consumers), if deep { self.qos(1) } else { self.pick(&[0, 1, 1, 2, 2]) });
+        let publisher = self.other_than(&consumers);
+        let qos = if deep { self.qos(1) } else { self.pick(&[0, 1, 1, 2, 2]) };
         let style = if !deep && self.one_in(4) { Style::Expiring } else { Style::Burst };
         self.act(publisher, Action::Publish { topic, qos, count, style });
         if deep || self.one_in(2) {
             self.operations.push(Operation::AwaitPublishers);
         }
-        let (client, graceful) = (self.pick(&consumers), self.one_in(2));
+        let client = self.pick(&consumers);
+        let graceful = self.one_in(2);
         let movement = if self.one_in(3) {
             Action::Connect { node: self.node(), clean_start: false }
         } else {
@@ -234,7 +243,8 @@ impl Generator {
     /// Each subscriber adds, replaces and removes a condition while messages flow. Then all do it again, with QoS changes and
     /// an overlapping subscription at QoS 0.
     fn condition_changes(&mut self) {
-        let (filter, overlapping) = ("sensor/a", "sensor/+");
+        let filter = "sensor/a";
+        let overlapping = "sensor/+";
         let subscribers = self.mqtt_5_subscribers();
         for client in &subscribers {
             let qos = self.qos(1);
@@ -265,11 +275,13 @@ impl Generator {
 
     /// Two members stay in groups that differ only in their condition, and a third moves between the groups.
     fn group_changes(&mut self) {
-        let (topic, filter) = ("tasks", "$share/g/tasks");
+        let topic = "tasks";
+        let filter = "$share/g/tasks";
         let members = self.mqtt_5_subscribers();
         let members = self.shuffled(members);
         let conditions = self.shuffled(Condition::ALL.to_vec());
-        let (first, second) = (Some(conditions[0]), Some(conditions[1]));
+        let first = Some(conditions[0]);
+        let second = Some(conditions[1]);
         for (client, condition) in members.iter().zip([first, second, None]) {
             let qos = self.qos(1);
             self.act(*client, Action::SubscribeWhere { filter, qos, condition });
@@ -285,10 +297,14 @@ impl Generator {
 
     /// A burst that fits into an offline client's inbox only without the messages that fail its condition.
     fn filtered_backlog(&mut self) {
-        let (filter, client, qos) = ("archive", self.mqtt_5_subscribers()[0], self.qos(1));
+        let filter = "archive";
+        let client = self.mqtt_5_subscribers()[0];
+        let qos = self.qos(1);
         self.act(client, Action::SubscribeWhere { filter, qos, condition: Some(Condition::Hot) });
         self.act(client, Action::Disconnect { graceful: true });
-        let (publisher, qos, style) = (self.other_than(&[client]), self.qos(1), Style::Readings { paced: false });
+        let publisher = self.other_than(&[client]);
+        let qos = self.qos(1);
+        let style = Style::Readings { paced: false };
         self.act(publisher, Action::Publish { topic: filter, qos, count: QUEUE_LIMIT * 2, style });
         self.operations.push(Operation::AwaitPublishers);
         let node = self.node();

@@ -221,7 +221,10 @@ fn a_message_must_arrive_if_it_passes_the_condition_and_must_not_otherwise() {
 
 #[test]
 fn while_a_condition_changes_only_messages_that_pass_exactly_one_are_optional() {
-    let (both, old_only, new_only, neither) = (40, 49, 20, 0);
+    let both = 40;
+    let old_only = 49;
+    let new_only = 20;
+    let neither = 0;
     for (temp, is_after_suback, arrives, verdict) in [
         (both, false, false, vec![(Rule::Lost, 1)]),
         (neither, false, true, vec![(Rule::Unwanted, 1)]),

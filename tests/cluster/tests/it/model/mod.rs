@@ -62,7 +62,8 @@ fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
         writeln!(operations, "{index:4} {:6.2} s  round {round:<2} {operation:?}", at.as_secs_f64()).unwrap();
     }
     if violations.is_empty() {
-        let (operations, seconds) = (started.len(), started.last().map_or(0, Duration::as_secs));
+        let operations = started.len();
+        let seconds = started.last().map_or(0, Duration::as_secs);
         println!("seed {seed}: {operations} operations and {} events in {seconds} s, no violation", history.len());
         return history;
     }
@@ -79,7 +80,8 @@ fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
 #[test]
 fn generated_operations_lose_no_acknowledged_message() {
     let number = |variable| std::env::var(variable).ok().map(|text| text.parse::<u64>().expect(variable));
-    let (first, count) = (number(FIRST_VARIABLE).unwrap_or(DROP_NEWEST_SEED), number(SEEDS_VARIABLE).unwrap_or(1));
+    let first = number(FIRST_VARIABLE).unwrap_or(DROP_NEWEST_SEED);
+    let count = number(SEEDS_VARIABLE).unwrap_or(1);
     let failed: Vec<u64> = (first..first + count).filter(|seed| catch_unwind(|| run_seed(*seed)).is_err()).collect();
     assert!(failed.is_empty(), "these seeds failed, as reported above: {failed:?}");
 }
@@ -96,7 +98,9 @@ fn reject_drops_nothing_acknowledged_for_a_persistent_session() {
 
 /// The kinds of subscription and of change that directly follow a paced publish, such as `("shared", "replace")`.
 fn condition_changes(plan: &Plan) -> BTreeSet<(&'static str, &'static str)> {
-    let (mut current, mut changes, mut is_publishing) = (BTreeMap::new(), BTreeSet::new(), false);
+    let mut current = BTreeMap::new();
+    let mut changes = BTreeSet::new();
+    let mut is_publishing = false;
     for operation in &plan.operations {
         if let Operation::Client(client, Action::SubscribeWhere { filter, condition, .. }) = *operation {
             let kind = match (filter.starts_with("$share/"), CLIENTS[client].persistent) {

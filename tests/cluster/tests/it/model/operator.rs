@@ -153,7 +153,8 @@ impl<'a> Operator<'a> {
 
     /// The length of each inbox, and the drop counters.
     pub(super) fn observe(&mut self) -> Result<(Vec<u64>, Counters), String> {
-        let (mut lengths, mut counters) = (Vec::new(), Counters::default());
+        let mut lengths = Vec::new();
+        let mut counters = Counters::default();
         for client in (0..CLIENTS.len()).filter(|client| CLIENTS[*client].persistent) {
             let session = self.call(self.members[0], "GET", &format!("sessions/{}", name(client)), &Value::Null)?;
             lengths.push(session["queued_messages"].as_u64().unwrap_or(0));
@@ -203,7 +204,8 @@ impl<'a> Operator<'a> {
 
     /// A 404 is `Null`: a repeated DELETE gets one, and so does the query for an ended session.
     fn call(&self, node: usize, method: &str, path: &str, body: &Value) -> Result<Value, String> {
-        let (admin, authorization) = (self.cluster.nodes[node].addresses.admin, basic(ADMIN.0, ADMIN.1));
+        let admin = self.cluster.nodes[node].addresses.admin;
+        let authorization = basic(ADMIN.0, ADMIN.1);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let headers = [("Authorization", authorization.as_str())];
         let response = http::send_json(admin, method, &format!("/api/v1/{path}"), &headers, &body)?;

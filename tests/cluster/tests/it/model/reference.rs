@@ -132,7 +132,8 @@ impl Model {
     fn connected(&mut self, client: ClientId, clean_start: bool, present: bool, user: u32, uncertain: bool) {
         let previous = self.current.get(&client).map(|index| &self.sessions[*index]);
         let resumable = previous.filter(|session| session.is_persistent() && !clean_start && session.user == user);
-        let (may_resume, must_resume) = (resumable.is_some(), resumable.is_some_and(|session| !session.ended));
+        let may_resume = resumable.is_some();
+        let must_resume = resumable.is_some_and(|session| !session.ended);
         let detail = || format!("Session Present is {present} during operation {}", self.operation);
         if must_resume && !present {
             self.violations.add(Rule::SessionLost, name(client), detail);
@@ -155,8 +156,10 @@ impl Model {
     }
 
     fn received(&mut self, client: ClientId, id: MessageId, qos: u8, retain: bool) {
-        let (index, described) = (self.current[&client], self.describe(id));
-        let (session, Published { message, sent, .. }) = (&mut self.sessions[index], &self.messages[id]);
+        let index = self.current[&client];
+        let described = self.describe(id);
+        let session = &mut self.sessions[index];
+        let Published { message, sent, .. } = &self.messages[id];
         let is_first = session.received.insert(id);
         let sources = session.sources(message, *sent);
         let Some(&group) = sources.first() else {

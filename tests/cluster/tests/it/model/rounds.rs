@@ -4,7 +4,8 @@ use super::plan::{Action, Operation};
 
 /// A round ends with its checkpoint and the UNSUBSCRIBEs that directly follow it.
 pub(super) fn split(operations: &[Operation]) -> Vec<&[Operation]> {
-    let (mut rounds, mut rest) = (Vec::new(), operations);
+    let mut rounds = Vec::new();
+    let mut rest = operations;
     while let Some(checkpoint) = rest.iter().position(|one| *one == Operation::Checkpoint) {
         let is_cleanup = |one: &&Operation| matches!(one, Operation::Client(_, Action::Unsubscribe { .. }));
         let cleanup = rest[checkpoint + 1..].iter().take_while(is_cleanup).count();
@@ -17,7 +18,8 @@ pub(super) fn split(operations: &[Operation]) -> Vec<&[Operation]> {
 
 /// `5,10x50` selects round 5, and then round 10 fifty times.
 pub(super) fn select(operations: &[Operation], selection: &str) -> Result<Vec<Operation>, String> {
-    let (rounds, mut selected) = (split(operations), Vec::new());
+    let rounds = split(operations);
+    let mut selected = Vec::new();
     for item in selection.split(',') {
         let (number, times) = item.split_once('x').unwrap_or((item, "1"));
         let round = number.parse::<usize>().ok().and_then(|number| rounds.get(number.checked_sub(1)?));

@@ -129,7 +129,8 @@ impl Session {
     pub(super) fn subscribing(&mut self, filter: &'static str, qos: u8, condition: Option<Condition>, now: Time) {
         let group = group_of(filter, condition);
         if self.open(filter).all(|one| one.group != group) {
-            let (must, may) = (NEVER..NEVER, now..NEVER);
+            let must = NEVER..NEVER;
+            let may = now..NEVER;
             self.subscriptions.push(Subscription {
                 filter,
                 group,

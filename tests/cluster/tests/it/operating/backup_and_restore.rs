@@ -98,7 +98,8 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
     }
 
     // Clients come and go, and messages are retained, all the while.
-    let (stop, changes) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let changes = AtomicU64::new(0);
     let during = std::thread::scope(|scope| {
         let _stops = StopsThreads::by(|| stop.store(true, Ordering::SeqCst));
         let load = scope.spawn(|| {
@@ -225,7 +226,8 @@ fn a_new_cluster_restores_a_backup_taken_under_load() {
 
 #[test]
 fn a_restore_waits_for_nodes_that_are_still_starting() {
-    let (cluster, folder) = (Cluster::beside_others(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::beside_others();
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("backup").display().to_string();
     assert_eq!(rollcall(&cluster, 0, ADMIN, &["backup", "--output", &file]).0, Some(0));
     drop(cluster);

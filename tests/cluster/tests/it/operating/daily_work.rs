@@ -334,7 +334,8 @@ fn a_context_replaces_the_flags(cluster: &Cluster) {
         command.args(line.split(' ')).env_clear().env("XDG_CONFIG_HOME", home.path());
         command
     };
-    let (own, other) = (&cluster.nodes[0].addresses, &cluster.nodes[1].addresses);
+    let own = &cluster.nodes[0].addresses;
+    let other = &cluster.nodes[1].addresses;
     let urls =
         format!("--admin-url http://{} --data-url http://{} --mqtt-url mqtt://{}", own.admin, own.http, own.mqtt);
     stdout(bare(&format!("context set test {urls} --user {} --password {}", ADMIN.0, ADMIN.1)));

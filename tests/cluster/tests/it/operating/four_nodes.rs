@@ -52,7 +52,8 @@ fn a_node_serves_partitions_of_which_it_holds_no_replica(cluster: &Cluster) {
     let held: Vec<BTreeSet<u32>> = ALL.iter().map(|place| replicas_at(cluster, *place)).collect();
     let mut without_replica = 0;
     for number in 0..48 {
-        let (id, owner) = (format!("device-{number}"), number % 4);
+        let id = format!("device-{number}");
+        let owner = number % 4;
         // The claim is forwarded where the owner holds no replica.
         let mut old = connect(cluster, owner, &id);
         for place in ALL {
@@ -76,7 +77,8 @@ fn a_killed_node_of_four_takes_no_partition_with_it(cluster: &mut Cluster) {
             (0..24).map(|number| connect(cluster, number % 4, &format!("v{victim}-{number}"))).collect();
         cluster.nodes[victim].kill();
         for (number, device) in devices.iter_mut().enumerate() {
-            let (id, owner) = (format!("v{victim}-{number}"), number % 4);
+            let id = format!("v{victim}-{number}");
+            let owner = number % 4;
             deadline::until(&format!("all agree about {id}"), cluster.offline_within() + WITHIN, || {
                 let is_there = owner != victim && is_there(cluster, owner, device);
                 for place in &others {
@@ -91,7 +93,8 @@ fn a_killed_node_of_four_takes_no_partition_with_it(cluster: &mut Cluster) {
         cluster.nodes[victim].start();
         cluster.wait_ready();
         for (number, device) in devices.iter_mut().enumerate() {
-            let (answer, owner) = (cluster.answer(victim, &format!("v{victim}-{number}")), number % 4);
+            let answer = cluster.answer(victim, &format!("v{victim}-{number}"));
+            let owner = number % 4;
             // One that is there now was there when the node answered.
             let is_right =
                 if owner == victim { !answer.online } else { answer.online || !is_there(cluster, owner, device) };

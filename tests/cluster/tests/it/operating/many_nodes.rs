@@ -44,7 +44,8 @@ fn a_large_cluster_loses_four_nodes_one_after_another_and_recovers() {
         assert_all_serve(&cluster, &mut devices);
         // Every node depends on the leader of the cluster group.
         let victim = cluster.leader();
-        let (name, led) = (cluster.nodes[victim].name.clone(), cluster.led_by(victim).unwrap().len());
+        let name = cluster.nodes[victim].name.clone();
+        let led = cluster.led_by(victim).unwrap().len();
         fleet.queue(&cluster, victim, 1, 10);
         cluster.nodes[victim].kill();
         let killed = Instant::now();

@@ -25,7 +25,8 @@ fn tells(cluster: &Cluster, place: usize, name: &str, labels: &str, wanted: f64)
 fn connections_are_told_by_how_they_came_and_went(cluster: &Cluster) {
     let mut staying: Vec<_> = (0..3).map(|n| cluster.connect(0, &format!("staying-{n}"))).collect();
     let leaving = cluster.connect(0, "leaving");
-    let (lost, moving) = (cluster.connect(0, "lost"), cluster.connect(0, "moving"));
+    let lost = cluster.connect(0, "lost");
+    let moving = cluster.connect(0, "moving");
     tells(cluster, 0, "rollcall_sessions_online", "", 6.0);
     tells(cluster, 1, "rollcall_sessions_online", "", 0.0);
 
@@ -54,7 +55,8 @@ fn connections_are_told_by_how_they_came_and_went(cluster: &Cluster) {
 }
 
 fn questions_messages_and_what_is_stored_for_them_are_counted(cluster: &Cluster) {
-    let (mut publisher, mut subscriber) = (cluster.connect(0, "publisher"), cluster.connect(1, "subscriber"));
+    let mut publisher = cluster.connect(0, "publisher");
+    let mut subscriber = cluster.connect(1, "subscriber");
     subscriber.subscribe_at("counted", 2).unwrap();
     for qos in 0..3 {
         for number in 0..MESSAGES {
@@ -99,7 +101,8 @@ fn questions_messages_and_what_is_stored_for_them_are_counted(cluster: &Cluster)
         deadline::until(&format!("{name} has samples at {places:?}"), TOLD_WITHIN, || {
             let sum =
                 |part: &str| places.iter().map(|place| total(cluster, *place, &format!("{name}_{part}"), "")).sum();
-            let (count, seconds): (f64, f64) = (sum("count"), sum("sum"));
+            let count: f64 = sum("count");
+            let seconds: f64 = sum("sum");
             let mean = seconds / count;
             if count > 0.0 && mean > 0.0 && mean < 5.0 { Ok(()) } else { Err(format!("{seconds} s of {count}")) }
         });

@@ -37,7 +37,8 @@ fn get(cluster: &Cluster, place: usize, path: &str) -> Value {
 
 fn a_client_is_seen_changed_and_kicked_from_any_node(cluster: &Cluster) {
     for place in ALL {
-        let (id, asked) = (format!("kicked/{place}"), (place + 1) % 3);
+        let id = format!("kicked/{place}");
+        let asked = (place + 1) % 3;
         let path = format!("clients/kicked%2F{place}");
         let mut client = cluster.connect(place, &id);
         assert_eq!(get(cluster, asked, &path)["online"], true);
@@ -78,7 +79,8 @@ fn the_will_of_a_client_is_seen_and_its_session_deleted_from_any_node(cluster: &
     let mut heir = cluster.connect(0, "heir");
     heir.subscribe("gone/+").unwrap();
     for place in ALL {
-        let (path, asked) = (format!("clients/owes%2F{place}"), (place + 1) % 3);
+        let path = format!("clients/owes%2F{place}");
+        let asked = (place + 1) % 3;
         let durable = Connect { clean: false, ..user_connect(Version::V311, &format!("owes/{place}")) }.will(
             &format!("gone/{place}"),
             "bye",

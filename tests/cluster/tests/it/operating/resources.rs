@@ -32,8 +32,10 @@ fn wait_until_all_list(cluster: &Cluster, expected: &Value) {
 #[test]
 fn resources_reach_every_node_survive_restart_and_restore_and_need_format_7() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, backup) = (folder.path().join("rule.json"), folder.path().join("a.backup"));
-    let (file, backup) = (file.to_str().unwrap(), backup.to_str().unwrap());
+    let file = folder.path().join("rule.json");
+    let backup = folder.path().join("a.backup");
+    let file = file.to_str().unwrap();
+    let backup = backup.to_str().unwrap();
     let rule = json!({"subscriptions": [{"filter": "commands/${clientid}"}]});
     // As Windows PowerShell saves it.
     let text = format!("\u{feff}{rule:#}\n").replace('\n', "\r\n");

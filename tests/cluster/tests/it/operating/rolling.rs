@@ -34,7 +34,8 @@ fn a_rolling_restart_loses_nothing_and_pauses_service_only_briefly() {
         let witness = format!("witness-{place}");
         let mut staying = cluster.connect(others[0], &witness);
         let gone: Vec<_> = (0..10).map(|n| cluster.connect(place, &format!("gone-{place}-{n}"))).collect();
-        let (stop, leaving) = (AtomicBool::new(false), &cluster.nodes[place]);
+        let stop = AtomicBool::new(false);
+        let leaving = &cluster.nodes[place];
         leaving.terminate();
         let silence = std::thread::scope(|scope| {
             let _stops = StopsThreads::by(|| stop.store(true, Ordering::SeqCst));
@@ -75,11 +76,16 @@ fn connects_go_on_when_a_node_dies() {
         cluster.nodes[victim].kill();
         let over = Instant::now() + cluster.offline_within();
         let stop = AtomicBool::new(false);
-        let (tried, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let tried = AtomicUsize::new(0);
+        let failed = AtomicUsize::new(0);
         std::thread::scope(|scope| {
             let _stops = StopsThreads::by(|| stop.store(true, Ordering::SeqCst));
             for thread in 0..THREADS {
-                let (cluster, others, stop, tried, failed) = (&cluster, &others, &stop, &tried, &failed);
+                let cluster = &cluster;
+                let others = &others;
+                let stop = &stop;
+                let tried = &tried;
+                let failed = &failed;
                 scope.spawn(move || {
                     let mut round = 0;
                     while !stop.load(Ordering::SeqCst) {
@@ -103,7 +109,8 @@ fn connects_go_on_when_a_node_dies() {
             });
             stop.store(true, Ordering::SeqCst);
         });
-        let (tried, failed) = (tried.into_inner(), failed.into_inner());
+        let tried = tried.into_inner();
+        let failed = failed.into_inner();
         assert!(failed * 1_000 <= tried, "n{} dead: {failed} of {tried} connects failed", victim + 1);
         for (n, connection) in healthy.iter_mut().enumerate() {
             connection.ping().unwrap_or_else(|error| panic!("healthy-{victim}-{n}: {error}"));

@@ -73,7 +73,8 @@ fn a_full_volume_loses_old_backups_but_never_the_last(cluster: &Cluster) {
 fn the_backup_token_only_takes_backups_and_only_stored_ones_reset_the_age() {
     let variables = &[("ROLLCALL_AUTH__BACKUP_TOKEN", TOKEN)];
     let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, variables, ..Options::beside_others() });
-    let (admin, data) = (cluster.nodes[0].addresses.admin, cluster.nodes[0].addresses.http);
+    let admin = cluster.nodes[0].addresses.admin;
+    let data = cluster.nodes[0].addresses.http;
     for (address, method, path, token) in [
         (admin, "POST", "/api/v1/backup", TOKEN),
         (admin, "GET", "/api/v1/users", TOKEN),

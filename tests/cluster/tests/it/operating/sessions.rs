@@ -47,7 +47,8 @@ fn becomes<T: PartialEq + Debug>(wanted: T, mut look: impl FnMut() -> T) {
 
 /// One field of each item of a list, read one item a page.
 fn paged(cluster: &Cluster, list: &str, field: &str) -> Value {
-    let (mut found, mut after) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut after = String::new();
     loop {
         let page = parsed(&ask(cluster, "GET", &format!("{list}?limit=1&after={after}")));
         found.extend(page[list].as_array().unwrap().iter().map(|item| item[field].clone()));
@@ -158,7 +159,8 @@ fn a_backup_stores_each_message_once_and_a_repeated_restore_adds_no_duplicates()
     assert!((8 * LARGE..25 * LARGE).contains(&file.len()), "{} bytes", file.len());
 
     let mut cluster = Cluster::awaiting_restore(options());
-    let (admin, authorization) = (cluster.nodes[2].addresses.admin, basic(ADMIN.0, ADMIN.1));
+    let admin = cluster.nodes[2].addresses.admin;
+    let authorization = basic(ADMIN.0, ADMIN.1);
     let send = |bytes: &[u8]| http::post(admin, "/api/v1/backup", &[("Authorization", &authorization)], bytes).unwrap();
     let truncated = send(&file[..file.len() / 2]);
     assert_eq!(truncated.status, 400, "{}", truncated.text());

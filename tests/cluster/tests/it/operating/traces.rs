@@ -111,7 +111,8 @@ fn a_connect_and_a_query_each_form_one_trace_across_nodes() {
     assert!(way.iter().all(|span| span.trace == way[0].trace), "{way:?}");
 
     // Asked for by the asker, whose span is the parent of all.
-    let (trace, asker) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
+    let trace = "0af7651916cd43dd8448eb211c80319c";
+    let asker = "b7ad6b7169203331";
     let traceparent = format!("00-{trace}-{asker}-01");
     let authorization = basic(USER.0, USER.1);
     for device in 0..12 {

@@ -132,7 +132,8 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
 
     let folder = tempfile::tempdir().unwrap();
     // Nobody knows a password any more: whoever has the cluster's secret on a node's machine is let in.
-    let (node, other) = (folder.path().join("node.toml"), folder.path().join("other.toml"));
+    let node = folder.path().join("node.toml");
+    let other = folder.path().join("other.toml");
     std::fs::write(&node, "[cluster]\nsecret = \"a secret of the scenarios\"\n").unwrap();
     std::fs::write(&other, "[cluster]\nsecret = \"another secret\"\n").unwrap();
     let nobody = Operator { account: ("nobody", "knows"), ..operator };

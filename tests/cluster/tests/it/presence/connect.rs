@@ -63,7 +63,8 @@ fn wrong_credentials_and_a_missing_permission_are_refused_with_the_code_of_the_v
     assert_eq!(refusal(&forbidden(Version::V311)), 5);
 
     let mut anonymous = user_connect(Version::V5, "intruder");
-    (anonymous.username, anonymous.password) = (None, None);
+    anonymous.username = None;
+    anonymous.password = None;
     assert!([0x86, 0x87].contains(&refusal(&anonymous)));
     cluster.assert_online(&ALL, "intruder", false);
 }

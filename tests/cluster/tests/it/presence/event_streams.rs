@@ -195,7 +195,8 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
     let listeners: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
     let places: Vec<usize> = (0..nodes.len()).collect();
     let began = beginning(nodes[0]);
-    let (over, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
+    let over = AtomicBool::new(false);
+    let acknowledged = AtomicU64::new(0);
     let wanted: Mutex<Option<BTreeMap<u64, u64>>> = Mutex::new(None);
     // Nobody waits for the reader any more.
     let left = AtomicBool::new(false);
@@ -227,7 +228,9 @@ fn a_stream_resumes_on_another_node_without_gaps_when_no_node_has_every_partitio
         });
         let workers: Vec<_> = (0..4)
             .map(|worker| {
-                let (listeners, over, acknowledged) = (&listeners, &over, &acknowledged);
+                let listeners = &listeners;
+                let over = &over;
+                let acknowledged = &acknowledged;
                 scope.spawn(move || churn(listeners, worker, over, acknowledged))
             })
             .collect();
@@ -319,14 +322,16 @@ fn is_last(event: &Event, known: &BTreeMap<&str, Known>) -> bool {
 #[test]
 fn a_client_list_plus_events_from_an_earlier_cursor_gives_the_current_state() {
     let cluster = Cluster::beside_others();
-    let (http, mqtt) = (cluster.nodes[1].addresses.http, cluster.nodes[0].addresses.mqtt);
+    let http = cluster.nodes[1].addresses.http;
+    let mqtt = cluster.nodes[0].addresses.mqtt;
     let over = AtomicBool::new(false);
     let acknowledged = AtomicU64::new(0);
     thread::scope(|scope| {
         let _stops = StopsThreads::by(|| over.store(true, Ordering::SeqCst));
         let workers: Vec<_> = (0..2)
             .map(|worker| {
-                let (over, acknowledged) = (&over, &acknowledged);
+                let over = &over;
+                let acknowledged = &acknowledged;
                 scope.spawn(move || churn(&[mqtt], worker, over, acknowledged))
             })
             .collect();
@@ -470,7 +475,8 @@ fn watch_prints_connects_and_disconnects_and_survives_a_node_crash() {
         }
     };
     let pair = |event: &str, client: &str| (event.to_owned(), client.to_owned());
-    let (other, device) = (cluster.connect(1, "other"), cluster.connect(2, "dev/1"));
+    let other = cluster.connect(1, "other");
+    let device = cluster.connect(2, "dev/1");
     assert_eq!(next_client(), pair("client_connected", "dev/1"));
     // It follows the first node given.
     let lost = cluster.connect(0, "dev/0");

@@ -198,7 +198,8 @@ fn every_disconnect_is_published_once_with_its_reason_at_every_qos_on_every_node
     }
     let taken: Vec<&Value> = told[1].iter().filter(|e| text(e, "clientid") == "e-taken").collect();
     let kinds: Vec<(&str, &str)> = taken.iter().map(|e| (text(e, "event"), text(e, "node"))).collect();
-    let (c, d) = ("client.connected", "client.disconnected");
+    let c = "client.connected";
+    let d = "client.disconnected";
     assert_eq!(kinds, [(c, "n3"), (d, "n3"), (c, "n1")], "the old one ends before the new one begins");
     let answer = cluster.ask(1, "e-taken").unwrap();
     let last = taken[2];

@@ -76,7 +76,8 @@ impl Reader {
 
 /// What the list says of every client on record: epoch, and whether it is online.
 fn listed(cluster: &Cluster, node: usize) -> BTreeMap<String, (u64, bool)> {
-    let (mut clients, mut cursor) = (BTreeMap::new(), String::new());
+    let mut clients = BTreeMap::new();
+    let mut cursor = String::new();
     loop {
         let page = looked_up(cluster, node, &format!("/clients?limit=50{cursor}"));
         for client in page["clients"].as_array().unwrap() {
@@ -105,7 +106,8 @@ fn runnable(folder: &Path) -> Vec<(Command, Signal, &'static str, Prints)> {
         examples.push((bash(), Signal::TERM, "\"ID\" true", prints));
     }
     if tools::available("the example in Go", "the Go toolchain", tools::program("go")) {
-        let (file, program) = (example("presence.go"), folder.join("presence"));
+        let file = example("presence.go");
+        let program = folder.join("presence");
         let file = file.to_str().unwrap();
         tools::run("go", &["vet", file]).unwrap();
         assert_eq!(String::from_utf8(tools::run("gofmt", &["-l", file]).unwrap().stdout).unwrap(), "");
@@ -140,7 +142,8 @@ fn the_examples_follow_presence_through_kills_and_end_with_the_state_of_the_clus
         let _stops = StopsThreads::by(|| progress.over.store(true, SeqCst));
         let step = load::workers(CLIENTS);
         for first in 0..step {
-            let (mqtt, progress) = (&mqtt, &progress);
+            let mqtt = &mqtt;
+            let progress = &progress;
             scope.spawn(move || load::reconnect(mqtt, (first, step), CLIENTS, progress));
         }
         for round in 0..3 {

@@ -62,7 +62,8 @@ fn stays(cluster: &Cluster, place: usize, id: &str, say: fn(&mut Connection) -> 
         let connected = Connection::connect(cluster.nodes[place].addresses.mqtt, &connect);
         let (mut connection, _) = connected.map_err(|refused| format!("{refused:?}"))?;
         let mut is_heard = || {
-            let (before, now) = (std::mem::replace(&mut last, Instant::now()), Instant::now());
+            let before = std::mem::replace(&mut last, Instant::now());
+            let now = Instant::now();
             say(&mut connection).map_err(|error| {
                 assert!(before.elapsed() >= silent_at_most, "{id} was closed after {:?}: {error}", now - before);
                 format!("it was silent for {:?} itself", before.elapsed())

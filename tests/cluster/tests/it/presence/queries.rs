@@ -86,7 +86,8 @@ fn batch_queries_are_correct_on_every_node_after_changes_and_a_node_crash() {
 
 /// Every page of a list, each asked at another node.
 fn listed(addresses: &[SocketAddr], filters: &str) -> Vec<Value> {
-    let (mut clients, mut cursor) = (Vec::new(), None::<String>);
+    let mut clients = Vec::new();
+    let mut cursor = None::<String>;
     for page in 0.. {
         let from = cursor.map(|cursor| format!("&cursor={cursor}")).unwrap_or_default();
         let answer = parsed(&get(addresses[page % addresses.len()], &format!("/clients?{filters}{from}")).unwrap());

@@ -55,7 +55,8 @@ fn of_many_connections_at_once_exactly_one_stays_and_it_is_the_owner_on_record(c
         let mut connections: Vec<(usize, Option<Connection>)> = std::thread::scope(|scope| {
             let threads: Vec<_> = (0..6)
                 .map(|number| {
-                    let (to, connect) = (cluster.nodes[number % 3].addresses.mqtt, user_connect(Version::V5, &id));
+                    let to = cluster.nodes[number % 3].addresses.mqtt;
+                    let connect = user_connect(Version::V5, &id);
                     scope.spawn(move || (number % 3, Connection::connect(to, &connect).ok().map(|(c, _)| c)))
                 })
                 .collect();

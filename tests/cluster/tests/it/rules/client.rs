@@ -71,7 +71,8 @@ impl Client {
     pub(crate) fn try_subscribe(&mut self, filter: &str, qos: u8, conditions: &[&str]) -> (u8, String) {
         let list: Vec<u8> =
             conditions.iter().flat_map(|condition| properties::user(self.where_property, condition)).collect();
-        let (version, id) = (self.connection.version(), self.next_packet_id());
+        let version = self.connection.version();
+        let id = self.next_packet_id();
         self.connection.send(&subscribe_with(version, id, &list, &[(filter, qos)])).unwrap();
         let suback = self.next_reply();
         assert_eq!(suback.kind(), kind::SUBACK, "{}: {suback:?}", self.id);

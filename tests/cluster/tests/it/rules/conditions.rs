@@ -31,7 +31,8 @@ fn the_reference_examples_select_their_messages(cluster: &Cluster) {
     for (index, (conditions, expected)) in examples.into_iter().enumerate() {
         pairs.push((Client::pair(cluster, &format!("example-{index}"), "sensor/#", conditions), expected));
     }
-    let (mut remote, mut local) = (Client::clean(cluster, 0, "sensor-a"), Client::clean(cluster, 2, "sensor-b"));
+    let mut remote = Client::clean(cluster, 0, "sensor-a");
+    let mut local = Client::clean(cluster, 2, "sensor-b");
     remote.publish(reading("sensor/a/temp", 1, 35).with(&user("region", "north")));
     let regions = [user("region", "north"), user("region", "south")].concat();
     local.publish(reading("sensor/b/temp", 2, 20).at(2, 1).with(&regions));

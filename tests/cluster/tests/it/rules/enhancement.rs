@@ -31,7 +31,8 @@ fn await_enhancement(cluster: &Cluster, topic: &str) {
 /// Asserts that the reference example was applied once, and returns the trace id.
 #[track_caller]
 fn assert_enhanced(message: &Publish) -> String {
-    let (list, publisher) = (&message.properties, PUBLISHERS[number_of(message) as usize]);
+    let list = &message.properties;
+    let publisher = PUBLISHERS[number_of(message) as usize];
     let expiry = properties::number(list, MESSAGE_EXPIRY);
     assert!(expiry.is_some_and(|seconds| (240..=360).contains(&seconds)), "{publisher}: {expiry:?}");
     assert_eq!(properties::string(list, RESPONSE_TOPIC), Some(format!("replies/devices/{publisher}").as_str()));
@@ -59,8 +60,8 @@ pub(super) fn the_reference_example_enhances_every_kind_of_publish_once(cluster:
     Client::connect(cluster, 0, &user_connect(Version::V311, PUBLISHERS[0])).publish(reading("devices/a", 0, 0));
     let own = [vec![RESPONSE_TOPIC], text(b"replaced"), user("own", "first")].concat();
     Client::persistent(cluster, 1, PUBLISHERS[1]).publish(reading("devices/a", 1, 0).at(2, 1).with(&own));
-    let (target, authorization) =
-        (format!("/topics/devices%2Fa?qos=1&client_id={}", PUBLISHERS[2]), basic(USER.0, USER.1));
+    let target = format!("/topics/devices%2Fa?qos=1&client_id={}", PUBLISHERS[2]);
+    let authorization = basic(USER.0, USER.1);
     let headers = [("Authorization", authorization.as_str())];
     let response = http::post(cluster.nodes[1].addresses.http, &target, &headers, payload(2, 0).as_bytes()).unwrap();
     assert_eq!(response.status, 200, "{}", response.text());

@@ -24,7 +24,8 @@ fn assert_delays_no_other_client(cluster: &Cluster, topic: &str, work: impl FnOn
     let mut subscriber = Client::clean(cluster, 2, "bystander").subscribed(&topic, 1, &[]);
     // Enough connections to share a thread with the publisher of the large message.
     let mut publishers: Vec<_> = (0..8).map(|index| Client::clean(cluster, 0, &format!("bystander-{index}"))).collect();
-    let (began, mut waits) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut waits = Vec::new();
     thread::scope(|scope| {
         let work = scope.spawn(work);
         while !work.is_finished() {

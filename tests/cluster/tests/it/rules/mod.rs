@@ -21,8 +21,10 @@ const IMPLEMENTATION_SPECIFIC_ERROR: u8 = 0x83;
 
 /// Calls the management API as the admin, and retries while the node is unavailable. `Value::Null` is no body.
 pub(crate) fn api(cluster: &Cluster, place: usize, method: &str, path: &str, body: &Value) -> Response {
-    let (admin, authorization) = (cluster.nodes[place].addresses.admin, basic(ADMIN.0, ADMIN.1));
-    let (target, body) = (format!("/api/v1/{path}"), if body.is_null() { String::new() } else { body.to_string() });
+    let admin = cluster.nodes[place].addresses.admin;
+    let authorization = basic(ADMIN.0, ADMIN.1);
+    let target = format!("/api/v1/{path}");
+    let body = if body.is_null() { String::new() } else { body.to_string() };
     deadline::until(&format!("{method} {path}"), WITHIN, || {
         let response = http::send_json(admin, method, &target, &[("Authorization", authorization.as_str())], &body)?;
         if response.status == 503 { Err(response.text()) } else { Ok(response) }

@@ -136,7 +136,8 @@ pub(super) fn gaps_are_noticed(lives: &[Vec<Told>], stream: &[Told]) -> Result<u
         of_client.entry(told.client).or_default().push(told.place);
     }
     let mut known: BTreeMap<u32, (Known, Option<Place>)> = BTreeMap::new();
-    let (mut wrong, mut gaps) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut gaps = 0;
     for told in lives.iter().flatten() {
         let (known, last) = known.entry(told.client).or_default();
         let heard = known.hear(told);

@@ -65,7 +65,8 @@ pub(super) struct FeedReader<'a> {
 
 impl<'a> FeedReader<'a> {
     pub(super) fn new(nodes: &'a [SocketAddr], from: &Position, drops_after: Option<usize>) -> Self {
-        let (token, through) = (from.token.clone(), from.through.clone());
+        let token = from.token.clone();
+        let through = from.through.clone();
         FeedReader { nodes, token, drops_after, events: Vec::new(), through, streams: 0 }
     }
 

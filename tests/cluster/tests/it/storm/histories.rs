@@ -93,7 +93,8 @@ fn gaps_between_connections_are_counted_and_undetectable_ones_are_rejected() {
     assert_eq!(gaps_are_noticed(&[good()[..4].to_vec(), good()[4..].to_vec()], &good()), Ok(0));
     // An end was missed, a beginning, a whole connection, everything so far.
     for (left, right) in [(0..1, 2..7), (0..3, 4..7), (0..2, 5..7), (0..0, 1..7)] {
-        let (name, lives) = ((left.clone(), right.clone()), [good()[left].to_vec(), good()[right].to_vec()]);
+        let name = (left.clone(), right.clone());
+        let lives = [good()[left].to_vec(), good()[right].to_vec()];
         assert!(gaps_are_noticed(&lives, &good()).is_ok_and(|gaps| gaps > 0), "{name:?}");
     }
     // Told again after a reconnect: old, and no gap.

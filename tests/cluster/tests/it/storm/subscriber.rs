@@ -99,7 +99,8 @@ pub(super) fn listen<'scope, 'env>(
 ) -> Result<Record, String> {
     let mut record = Record { lives: Vec::new(), fills: Vec::new(), stayed: false };
     let mut fills: Vec<ScopedJoinHandle<'scope, Result<Vec<Told>, String>>> = Vec::new();
-    let (mut connection, mut position) = (Some(first), from);
+    let mut connection = Some(first);
+    let mut position = from;
     while !record.stayed && finish.get().is_none_or(|finish| Instant::now() < finish.until) {
         let Some(open) = connection.take() else {
             let before = now(place.http, place.node)?;
@@ -127,7 +128,8 @@ pub(super) fn listen<'scope, 'env>(
 /// One connection to its end, and whether that is the end of the storm.
 fn hear(subscribed: Subscribed, finish: &OnceLock<Finish>) -> Result<(Vec<Told>, bool), String> {
     let Subscribed { mut connection, heard: mut life } = subscribed;
-    let (mut marks, mut last) = (Marks::default(), Instant::now());
+    let mut marks = Marks::default();
+    let mut last = Instant::now();
     loop {
         match connection.next(LOOK_EVERY) {
             Arrival::Packet(packet) => {

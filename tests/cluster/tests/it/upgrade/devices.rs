@@ -24,7 +24,9 @@ pub(super) fn run(load: &Load<'_>, home: usize) {
         connection: None,
     };
     let mut devices: Vec<Device> = (0..DEVICES).map(device).collect();
-    let (backend_id, mut round, mut final_rounds) = (format!("backend-{home}"), 0, 0);
+    let backend_id = format!("backend-{home}");
+    let mut round = 0;
+    let mut final_rounds = 0;
     while final_rounds < FINAL_ROUNDS {
         final_rounds += usize::from(load.is_over());
         let mut backend = load.anywhere(home + 1, &backend_id);

@@ -198,7 +198,8 @@ impl<'a> Load<'a> {
     }
 
     fn publish(&self, level: usize) {
-        let (qos, topic) = (LEVELS[level], topic(level));
+        let qos = LEVELS[level];
+        let topic = topic(level);
         let client = format!("publisher-{qos}");
         let mut place = level;
         while !self.is_over() {

@@ -175,13 +175,16 @@ fn will_retain_without_will(world: &World) -> Outcome {
 
 fn username_missing(world: &World) -> Outcome {
     let mut connect = world.connect("A");
-    (connect.username, connect.password, connect.wrong_flags) = (None, None, 0x80);
+    connect.username = None;
+    connect.password = None;
+    connect.wrong_flags = 0x80;
     is_refused(world, &connect)
 }
 
 fn password_missing(world: &World) -> Outcome {
     let mut connect = world.connect("A");
-    (connect.password, connect.wrong_flags) = (None, 0x40);
+    connect.password = None;
+    connect.wrong_flags = 0x40;
     is_refused(world, &connect)
 }
 
@@ -210,7 +213,8 @@ pub(in crate::statements) fn keep_alive(world: &World) -> Outcome {
 
 fn id_missing(world: &World) -> Outcome {
     let mut connect = world.connect("A");
-    (connect.username, connect.password) = (None, None);
+    connect.username = None;
+    connect.password = None;
     let mut bytes = connect.bytes();
     let without = bytes.len() - connect.id.len() - 2;
     bytes.truncate(without);
@@ -234,7 +238,8 @@ fn usual_ids(world: &World) -> Outcome {
 
 fn empty_ids(world: &World) -> Outcome {
     let connect = user_connect(world.version, "");
-    let (mut one, mut two) = (world.open()?, world.open_b()?);
+    let mut one = world.open()?;
+    let mut two = world.open_b()?;
     one.introduce(&connect)?;
     two.introduce(&connect)?;
     one.is_alive()?;
@@ -263,7 +268,8 @@ fn empty_id_not_clean(world: &World) -> Outcome {
 }
 
 fn ids_differ(world: &World) -> Outcome {
-    let (mut one, mut two) = (world.open()?, world.open_b()?);
+    let mut one = world.open()?;
+    let mut two = world.open_b()?;
     one.introduce(&world.connect("Y"))?;
     two.introduce(&world.connect("Z"))?;
     one.is_alive()?;
@@ -333,7 +339,8 @@ fn none_not_present(world: &World) -> Outcome {
 pub(in crate::statements) fn refused(world: &World) -> Outcome {
     let mut connect = world.connect("A");
     let (username, password) = rollcall_test_cluster::config::FORBIDDEN_USER;
-    (connect.username, connect.password) = (Some(username.into()), Some(password.into()));
+    connect.username = Some(username.into());
+    connect.password = Some(password.into());
     let mut client = world.open()?;
     client.send(&connect.bytes());
     match client.receive()? {

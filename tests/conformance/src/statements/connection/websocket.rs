@@ -29,7 +29,8 @@ fn answers(world: &World, frames: &[(u8, &[u8])], count: usize) -> Result<Vec<u8
     for (first, bytes) in frames {
         socket.send_frame(*first, bytes).map_err(|error| error.to_string())?;
     }
-    let (mut unread, mut kinds) = (Vec::new(), Vec::new());
+    let mut unread = Vec::new();
+    let mut kinds = Vec::new();
     while kinds.len() < count {
         let mut bytes = [0; 256];
         match socket.receive(&mut bytes, world.patience) {

@@ -177,7 +177,8 @@ fn refused(world: &World) -> Outcome {
     let mut subscriber = lasting(world, 2)?;
     send(world, &["x"], 1)?;
     send(world, &["y"], 2)?;
-    let (one, other) = (subscriber.message_of("x")?, subscriber.message_of("y")?);
+    let one = subscriber.message_of("x")?;
+    let other = subscriber.message_of("y")?;
     subscriber.send(&refusal(0x40, one.id));
     subscriber.send(&refusal(0x50, other.id));
     subscriber.is_alive()?;

@@ -271,7 +271,8 @@ fn overlapping(world: &World) -> Outcome {
     client.publish(&Publish::new(&topic, "x").at(2, 1));
     client.expect(kind::PUBREC)?;
     client.publish(&Publish::new(&topic, "marker"));
-    let (mut highest, mut identifiers) = (0, BTreeSet::new());
+    let mut highest = 0;
+    let mut identifiers = BTreeSet::new();
     loop {
         let message = subscriber.message()?;
         if message.payload == b"marker" {

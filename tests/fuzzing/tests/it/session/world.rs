@@ -175,7 +175,8 @@ impl World {
 
     fn begin_link(&mut self) {
         for one in self.under_way.values_mut() {
-            (one.sent, one.published) = (false, false);
+            one.sent = false;
+            one.published = false;
         }
         self.handing.retain(|_, one| one.exactly_once);
         self.handing.values_mut().for_each(|one| one.late = true);
@@ -243,7 +244,9 @@ impl World {
                 self.acknowledge(next(4), id)
             }
             5 => {
-                let (qos, id, dup) = (next(3), client_id(next(CLIENT_IDS)), next(2) == 1);
+                let qos = next(3);
+                let id = client_id(next(CLIENT_IDS));
+                let dup = next(2) == 1;
                 self.publish(qos, id, dup)
             }
             6 => {
@@ -305,7 +308,8 @@ impl World {
     }
 
     fn sent(&mut self, publish: &OutgoingPublish) -> Result<(), String> {
-        let (topic, qos) = (publish.delivery.message.topic.clone(), publish.delivery.qos);
+        let topic = publish.delivery.message.topic.clone();
+        let qos = publish.delivery.qos;
         if (qos == QoS::AtMostOnce) != publish.packet_id.is_none() {
             return Err(format!("{publish:?} at {qos:?}"));
         }
@@ -363,7 +367,8 @@ impl World {
     }
 
     fn publish(&mut self, qos: u8, id: NonZeroU16, dup: bool) -> Step {
-        let (exactly_once, qos) = (qos == 2, [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce][usize::from(qos)]);
+        let exactly_once = qos == 2;
+        let qos = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce][usize::from(qos)];
         let message = Arc::new(message("t", qos));
         let at_most_once = qos == QoS::AtMostOnce;
         let publish = Publish {

@@ -24,7 +24,8 @@ pub(crate) fn of_change(world: &World, facts: &Facts, change: &Change<'_>) -> Ve
             _ => true,
         };
         if wrong {
-            let (id, epoch) = (&event.client_id, event.epoch);
+            let id = &event.client_id;
+            let epoch = event.epoch;
             return Err((NAME, format!("{id} {epoch} is ended as {} while {} serves it", reason.name(), event.owner)));
         }
     }

@@ -44,7 +44,8 @@ impl Reads {
 /// Judges an answer.
 pub(crate) fn of_answer(facts: &Facts, query: &Query, answer: &OnlineStatus) -> Verdict {
     let at = answer.index;
-    let (node, id) = (query.node, &query.client_id);
+    let node = query.node;
+    let id = &query.client_id;
     let told = |detail: String| Err((NAME, format!("node {node} answers {answer:?} about {id}: {detail}")));
     let committed = facts.committed.get(&GroupId::partition(query.partition)).copied().unwrap_or(0);
     if at.0 >= committed {

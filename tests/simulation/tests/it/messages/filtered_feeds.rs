@@ -54,7 +54,8 @@ fn subjects(client: &Client) -> Vec<String> {
 fn a_will_arrives_once_after_its_reply_is_lost_and_the_replica_dies() {
     catches(Mutant::FeedSkipsOnRetry, Setup::default(), |c| {
         let watcher = subscriber(c, 4, Connect::clean("watcher"), "status/#");
-        let (car, replica) = (device(c, 5, "car", "status/car"), follower(c));
+        let car = device(c, 5, "car", "status/car");
+        let replica = follower(c);
         begin_poll(c, 4, replica);
         let lost = c.lose(feed_reads(4).to(replica).replies());
         car.abort();
@@ -85,7 +86,8 @@ fn a_replica_without_a_lease_sends_everything() {
 #[test]
 fn a_replica_that_lacks_a_nodes_routes_sends_it_every_will() {
     catches(Mutant::FeedFilteredWithoutRoutes, Setup { lease_ms: 1000, ..Setup::default() }, |c| {
-        let (watcher, replica) = (subscriber(c, 4, Connect::clean("watcher"), "status/#"), follower(c));
+        let watcher = subscriber(c, 4, Connect::clean("watcher"), "status/#");
+        let replica = follower(c);
         c.lose(Calls::of(Kind::Stream).from(4).to(replica));
         c.restart(replica);
         let car = device(c, 5, "car", "status/car");
@@ -152,11 +154,14 @@ fn subscribers_get_each_later_event_and_will_once_and_no_earlier_one() {
 #[test]
 fn an_inbox_group_gets_its_wills_and_events_from_another_nodes_partition() {
     passes(Setup { nodes: 2, holders: 2, partitions: 2, replicas: 1, ..Setup::default() }, |c| {
-        let (replica, leader) = (c.leader(0), c.inbox_leader(1));
+        let replica = c.leader(0);
+        let leader = c.inbox_leader(1);
         assert_ne!(replica, leader);
         let id =
             |name, partition| (0..99).map(|n| format!("{name}{n}")).find(|id| c.partition_of(id) == partition).unwrap();
-        let (watcher, car, truck) = (id("watcher", 1), id("car", 0), id("truck", 0));
+        let watcher = id("watcher", 1);
+        let car = id("car", 0);
+        let truck = id("truck", 0);
         begin_poll(c, leader, replica);
         let watcher = subscriber(c, leader, Connect::persistent(&watcher), "status/#");
         // This ends a poll that began before filtering was active.

@@ -8,7 +8,8 @@ use rollcall_types::QoS;
 #[test]
 fn an_acknowledged_message_survives_the_death_of_the_publishers_node() {
     catches(Mutant::AcknowledgedBeforePeerReceipt, Setup::default(), |c| {
-        let (subscriber, publisher) = (c.connect(4, Connect::clean("s")), c.connect(5, Connect::clean("p")));
+        let subscriber = c.connect(4, Connect::clean("s"));
+        let publisher = c.connect(5, Connect::clean("p"));
         c.subscribe(&subscriber, "orders", QoS::AtLeastOnce);
         let delayed = c.hold(Calls::of(Kind::Stream).from(5).to(4));
         let sent = publisher.publish("orders", "first", QoS::AtLeastOnce);
@@ -24,7 +25,8 @@ fn an_acknowledged_message_survives_the_death_of_the_publishers_node() {
 #[test]
 fn a_retransmitted_batch_is_delivered_once() {
     passes(Setup::default(), |c| {
-        let (subscriber, publisher) = (c.connect(4, Connect::clean("s")), c.connect(5, Connect::clean("p")));
+        let subscriber = c.connect(4, Connect::clean("s"));
+        let publisher = c.connect(5, Connect::clean("p"));
         c.subscribe(&subscriber, "orders", QoS::ExactlyOnce);
         let batches = c.count(Calls::of(Kind::Stream).from(5).to(4).containing("first"));
         let lost = c.lose(Calls::of(Kind::Stream).from(5).to(4).replies());

@@ -15,7 +15,8 @@ const TOPIC: &str = "devices/car/command";
 const PROMPT_MS: u64 = 150;
 
 fn leader_state_is(c: &Cluster, group: u16, holds: impl Fn(&InboxState) -> bool) -> bool {
-    let (leader, mut result) = (c.member(c.inbox_leader(group)), false);
+    let leader = c.member(c.inbox_leader(group));
+    let mut result = false;
     leader.replication.inboxes().inspect_if_leader(InboxGroup(group), &mut |state, _| result = holds(state));
     result
 }
@@ -201,7 +202,8 @@ fn a_watched_client_gets_its_messages_as_it_changes_between_clean_and_persistent
 #[test]
 fn no_message_is_lost_while_the_group_switches_between_filters_and_the_pattern() {
     passes(Setup::default(), |c| {
-        let (car, backend) = (subscribed_car(c), c.connect(5, Connect::clean("backend")));
+        let car = subscribed_car(c);
+        let backend = c.connect(5, Connect::clean("backend"));
         announce_pattern(c);
         let payloads: Vec<String> = (0..80).map(|number| number.to_string()).collect();
         for (round, payloads) in payloads.chunks(20).enumerate() {

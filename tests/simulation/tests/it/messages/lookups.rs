@@ -41,7 +41,8 @@ fn message(topic: &str, payload: Vec<u8>, qos: QoS) -> Message {
 #[test]
 fn a_client_that_moves_after_a_lookup_gets_what_follows_its_suback() {
     catches(Mutant::LocationCachedWithoutWatch, Setup::default(), |c| {
-        let (publisher, _old) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let _old = device_on(c, 4);
         let outdated = c.hold(lookups().replies());
         publisher.publish(TOPIC, "before", QoS::AtLeastOnce);
         c.until("the location is read", |c| c.matched(outdated) > 0);
@@ -56,7 +57,8 @@ fn a_client_that_moves_after_a_lookup_gets_what_follows_its_suback() {
 #[test]
 fn a_node_that_missed_a_takeover_long_ago_still_finds_the_client() {
     catches(Mutant::OldConnectionTrusted, Setup::default(), |c| {
-        let (publisher, revoked) = (start_fleet(c), c.connect(PUBLISHER_NODE, Connect::clean("sensor")));
+        let publisher = start_fleet(c);
+        let revoked = c.connect(PUBLISHER_NODE, Connect::clean("sensor"));
         c.lose(Calls::of(Kind::ReadFeed).from(PUBLISHER_NODE).replies());
         c.lose(Calls::of(Kind::Status).from(PUBLISHER_NODE));
         c.lose(Calls::of(Kind::ClaimEnded).to(PUBLISHER_NODE));
@@ -86,7 +88,8 @@ fn a_subscription_that_races_a_retained_publish_gets_the_message() {
 #[test]
 fn a_will_follows_the_messages_that_wait_for_a_lookup() {
     catches(Mutant::ReleaseBeforeRouting, Setup::default(), |c| {
-        let (_, device) = (start_fleet(c), device_on(c, 4));
+        let _ = start_fleet(c);
+        let device = device_on(c, 4);
         let publisher = c.connect(PUBLISHER_NODE, Connect::clean("fragile").will(TOPIC, "will", QoS::AtMostOnce));
         let slow = c.hold(lookups().replies());
         publisher.publish(TOPIC, "last", QoS::AtMostOnce);
@@ -100,7 +103,8 @@ fn a_will_follows_the_messages_that_wait_for_a_lookup() {
 #[test]
 fn a_publishers_next_connection_does_not_overtake_messages_that_wait_for_a_lookup() {
     catches(Mutant::ReleaseBeforeRouting, Setup::default(), |c| {
-        let (publisher, device) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let device = device_on(c, 4);
         let slow = c.hold(lookups().replies());
         publisher.publish(TOPIC, "old", QoS::AtMostOnce);
         publisher.disconnect();
@@ -115,7 +119,8 @@ fn a_publishers_next_connection_does_not_overtake_messages_that_wait_for_a_looku
 #[test]
 fn a_message_without_a_lookup_follows_its_publishers_earlier_messages() {
     catches(Mutant::WaitingMessagesOvertaken, Setup::default(), |c| {
-        let (publisher, device) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let device = device_on(c, 4);
         c.subscribe(&device, "all", QoS::AtLeastOnce);
         let other = c.connect(PUBLISHER_NODE, Connect::clean("other"));
         let slow = c.hold(lookups().replies());
@@ -130,8 +135,10 @@ fn a_message_without_a_lookup_follows_its_publishers_earlier_messages() {
 #[test]
 fn slow_lookups_are_batched_and_send_nothing_to_other_nodes() {
     catches(Mutant::QueuedLookupsSkipped, Setup::default(), |c| {
-        let (publisher, device) = (start_fleet(c), device_on(c, 4));
-        let (reads, misdirected) = (c.count(lookups().containing("sensor")), c.count(messages_to(3)));
+        let publisher = start_fleet(c);
+        let device = device_on(c, 4);
+        let reads = c.count(lookups().containing("sensor"));
+        let misdirected = c.count(messages_to(3));
         let slow = c.hold(lookups().replies());
         let payloads: Vec<String> = (0..100).map(|number| number.to_string()).collect();
         for payload in &payloads {
@@ -163,7 +170,8 @@ fn a_source_continues_during_lookups_until_16_mib_wait() {
 #[test]
 fn messages_go_to_every_announcer_while_lookups_fail() {
     catches(Mutant::FailedLookupMeansOffline, Setup::default(), |c| {
-        let (publisher, device) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let device = device_on(c, 4);
         let outage = c.lose(lookups());
         c.publish(&publisher, TOPIC, "first", QoS::AtLeastOnce);
         let second = publisher.publish(TOPIC, "second", QoS::AtLeastOnce);
@@ -180,7 +188,8 @@ fn messages_go_to_every_announcer_while_lookups_fail() {
 #[test]
 fn mqtt_and_http_publishers_learn_whether_the_client_is_there() {
     passes(Setup::default(), |c| {
-        let (publisher, device) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let device = device_on(c, 4);
         let misdirected = c.count(messages_to(3));
         for (topic, matched) in [(TOPIC, true), ("devices/unknown/cmd", false)] {
             for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
@@ -210,7 +219,8 @@ fn mqtt_and_http_publishers_learn_whether_the_client_is_there() {
 #[test]
 fn a_persistent_publisher_that_leaves_during_a_lookup_loses_no_qos_2_message() {
     catches(Mutant::ReleaseBeforeRouting, Setup::default(), |c: &mut Cluster| {
-        let (_backend, device) = (start_fleet(c), device_on(c, 4));
+        let _backend = start_fleet(c);
+        let device = device_on(c, 4);
         let [orderly, lost] = ["orderly", "lost"].map(|id| c.connect(PUBLISHER_NODE, Connect::persistent(id)));
         let rule = c.hold(lookups().replies());
         for publisher in [&orderly, &lost] {

@@ -103,7 +103,8 @@ impl Run<'_> {
         connect.0.protocol = self.chance.one_of(&[Protocol::V311, Protocol::V5]);
         let publisher = self.cluster.connect(self.chance.one_of(&NODES), connect);
         for number in 0..self.chance.between(2, 8) {
-            let (stream, payload) = (&mut self.streams[at], format!("{}-{number}", self.cluster.now()));
+            let stream = &mut self.streams[at];
+            let payload = format!("{}-{number}", self.cluster.now());
             let ack = publisher.publish_message(Message {
                 topic: format!("{}/{}", stream.id, self.chance.below(3)),
                 payload: payload.clone().into(),
@@ -129,7 +130,8 @@ impl Run<'_> {
         }
         NODES.into_iter().for_each(|node| self.cluster.deny(node, denied.as_deref()));
         for stream in &mut self.streams {
-            let (id, is_denied) = (ClientId::new(&stream.id).unwrap(), denied == Some(stream.filter()));
+            let id = ClientId::new(&stream.id).unwrap();
+            let is_denied = denied == Some(stream.filter());
             stream.suspensions += u64::from(is_denied);
             self.cluster.until("the policy applies", |c| {
                 inspect(c, |state| state.suspended_filters(&id).is_empty()) == Some(!is_denied)
@@ -207,7 +209,8 @@ impl Run<'_> {
         }
         let visible = NODES.map(|node| self.cluster.member(node).broker.admin.suspensions());
         for stream in &self.streams {
-            let (id, missing) = (&stream.id, stream.missing.len() as u64);
+            let id = &stream.id;
+            let missing = stream.missing.len() as u64;
             let queued = inspect(self.cluster, |state| queued(state, id)).ok_or("the group has no leader")?;
             let (reported, suspensions) = self.reported(stream);
             if missing != queued + reported || (stream.subscriber.is_some() && queued > 0) {
@@ -271,10 +274,8 @@ fn run(cluster: &mut Cluster, seed: u64) -> Result<Vec<LossReason>, String> {
 #[test]
 fn each_acknowledged_message_is_delivered_queued_or_reported_once() {
     use LossReason as R;
-    let (seeds, seen) = (
-        std::env::var("ROLLCALL_TEST_LOSS_SEEDS").map_or(3, |text| text.parse().unwrap()),
-        RefCell::new(BTreeSet::new()),
-    );
+    let seeds = std::env::var("ROLLCALL_TEST_LOSS_SEEDS").map_or(3, |text| text.parse().unwrap());
+    let seen = RefCell::new(BTreeSet::new());
     for seed in 0..seeds {
         passes(setup(seed), |cluster| run(cluster, seed).map(|reasons| seen.borrow_mut().extend(reasons)));
     }

@@ -42,7 +42,8 @@ fn a_suback_waits_for_the_latest_announcement_of_its_pattern() {
             }
         }
         c.run(PROMPT_MS);
-        let (first, device) = (c.connect(5, Connect::clean("d0")), c.connect(5, Connect::clean("d1")));
+        let first = c.connect(5, Connect::clean("d0"));
+        let device = c.connect(5, Connect::clean("d1"));
         let fault = c.hold(Calls::of(Kind::Stream).from(5).to(4));
         let _announcing = first.subscribe("devices/d0/#", QOS);
         c.run(10);
@@ -101,7 +102,8 @@ fn a_device_whose_node_died_subscribes_elsewhere_once_that_node_is_fenced() {
     catches(Mutant::FencedOwnerAwaited, short_leases(), |c: &mut Cluster| {
         c.fold(4, PATTERN);
         c.fold(5, PATTERN);
-        let (publisher, old) = (c.connect(1, Connect::clean("p")), c.connect(4, Connect::clean("d1")));
+        let publisher = c.connect(1, Connect::clean("p"));
+        let old = c.connect(4, Connect::clean("d1"));
         c.subscribe(&old, FILTER, QOS);
         c.kill(4);
         let device = c.begin_connect(5, Connect::clean("d1"));
@@ -117,12 +119,14 @@ fn a_device_whose_node_died_subscribes_elsewhere_once_that_node_is_fenced() {
 fn a_frozen_bystander_delays_only_the_suback_of_a_new_route() {
     passes(Setup::default(), |c: &mut Cluster| {
         c.fold(5, PATTERN);
-        let (publisher, other) = (c.connect(1, Connect::clean("p")), c.connect(5, Connect::persistent("other")));
+        let publisher = c.connect(1, Connect::clean("p"));
+        let other = c.connect(5, Connect::persistent("other"));
         c.subscribe(&other, "all/time", QoS::AtMostOnce);
         c.subscribe(&other, "all/firmware", QOS);
         c.freeze(4);
         let unrelated = c.connect(5, Connect::clean("backend")).subscribe("reports/#", QOS);
-        let (device, persistent) = (c.connect(5, Connect::clean("d1")), c.connect(5, Connect::persistent("d2")));
+        let device = c.connect(5, Connect::clean("d1"));
+        let persistent = c.connect(5, Connect::persistent("d2"));
         let subacks = [
             device.subscribe(FILTER, QOS),
             persistent.subscribe("all/time", QoS::AtMostOnce),

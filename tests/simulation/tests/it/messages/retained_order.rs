@@ -92,7 +92,8 @@ fn a_gateways_own_filter_gets_a_will_that_was_delivered_before_it_and_committed_
             let device = c.connect(5, Connect::clean("plug").retained_will(&topic, "offline", QoS::AtLeastOnce));
             let stored = device.publish_retained(&topic, "online", QoS::AtLeastOnce);
             c.until("the PUBACK", |_| stored.is_acked());
-            let (gateway, commit) = (c.connect(4, gateway("gateway")), c.hold(Calls::of(Kind::RetainedPropose)));
+            let gateway = c.connect(4, gateway("gateway"));
+            let commit = c.hold(Calls::of(Kind::RetainedPropose));
             device.abort();
             c.until("the proposal", |c| c.matched(commit) > 0);
             c.run(100);
@@ -107,7 +108,8 @@ fn a_gateways_own_filter_gets_a_will_that_was_delivered_before_it_and_committed_
 #[test]
 fn consecutive_values_share_commits_and_keep_their_order_among_other_messages() {
     passes(Setup::default(), |c: &mut Cluster| {
-        let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::clean("watcher")));
+        let device = c.connect(5, Connect::clean("plug"));
+        let watcher = c.connect(4, Connect::clean("watcher"));
         c.subscribe(&watcher, "status", QoS::AtLeastOnce);
         c.run(500);
         let commits = c.count(Calls::of(Kind::RetainedPropose).from(5));
@@ -126,7 +128,8 @@ fn consecutive_values_share_commits_and_keep_their_order_among_other_messages() 
 #[test]
 fn a_qos_0_value_is_delivered_without_the_store_and_stored_when_it_returns() {
     passes(Setup::default(), |c: &mut Cluster| {
-        let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::clean("watcher")));
+        let device = c.connect(5, Connect::clean("plug"));
+        let watcher = c.connect(4, Connect::clean("watcher"));
         c.subscribe(&watcher, "status", QoS::AtMostOnce);
         let commits = c.lose(Calls::of(Kind::RetainedPropose).from(5));
         for value in ["sent", "queued"] {
@@ -145,7 +148,8 @@ fn a_qos_0_value_is_delivered_without_the_store_and_stored_when_it_returns() {
 #[test]
 fn a_qos_0_value_follows_the_stored_one_at_the_end_of_a_backlog() {
     passes(Setup::default(), |c: &mut Cluster| {
-        let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::persistent("watcher")));
+        let device = c.connect(5, Connect::clean("plug"));
+        let watcher = c.connect(4, Connect::persistent("watcher"));
         c.subscribe(&watcher, "#", QoS::AtLeastOnce);
         watcher.disconnect();
         c.until("the close", |_| watcher.is_closed());
@@ -202,7 +206,8 @@ fn a_qos_0_value_precedes_its_successor_in_the_backlog_of_a_client_with_a_full_w
 #[test]
 fn a_stored_qos_0_value_precedes_its_successor_while_another_device_reconnects() {
     passes(Setup::default(), |c: &mut Cluster| {
-        let (device, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::persistent("watcher")));
+        let device = c.connect(5, Connect::clean("plug"));
+        let watcher = c.connect(4, Connect::persistent("watcher"));
         device.publish_retained("status", "old", QoS::AtMostOnce);
         c.subscribe(&watcher, "lamp", QoS::AtLeastOnce);
         // A filter that the inbox group already has needs no read.
@@ -329,7 +334,8 @@ fn a_stalled_node_does_not_replace_the_will_or_the_value_of_a_client_that_has_re
 fn a_subscriber_gets_no_outdated_value_from_a_node_that_resumes_slowly() {
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
         passes(Setup::default(), |c: &mut Cluster| {
-            let (old, watcher) = (c.connect(5, Connect::clean("plug")), c.connect(4, Connect::clean("watcher")));
+            let old = c.connect(5, Connect::clean("plug"));
+            let watcher = c.connect(4, Connect::clean("watcher"));
             c.subscribe(&watcher, "status", QoS::AtLeastOnce);
             let commit = c.hold(Calls::of(Kind::RetainedPropose).from(5));
             old.publish_retained("status", "old", qos);

@@ -82,10 +82,12 @@ fn a_repeated_subscribe_waits_for_the_route_of_one_that_was_never_acknowledged()
 #[test]
 fn without_pattern_routes_a_suback_does_not_wait_for_the_routes_of_other_clients() {
     let mut setup = Setup::default();
-    (setup.groups.filtered_feeds, setup.groups.pattern_routes) = (false, false);
+    setup.groups.filtered_feeds = false;
+    setup.groups.pattern_routes = false;
     passes(setup, |c| {
         prepare(c);
-        let (car, other) = (c.connect(4, Connect::persistent("car")), c.connect(4, Connect::clean("other")));
+        let car = c.connect(4, Connect::persistent("car"));
+        let other = c.connect(4, Connect::clean("other"));
         c.freeze(5);
         let unrelated = other.subscribe("unrelated", AtLeastOnce);
         c.run(50);

@@ -44,7 +44,8 @@ fn a_leader_without_the_routes_of_a_members_node_still_sends_it_the_will() {
 #[test]
 fn a_new_leader_does_not_repeat_a_qos_0_will() {
     passes(Setup::default(), |c: &mut Cluster| {
-        let (member, leader) = (join_share(c), c.leader(0));
+        let member = join_share(c);
+        let leader = c.leader(0);
         let device = c.connect(5, Connect::clean("plug").will("status", "offline", QoS::AtMostOnce));
         c.run(500);
         // The followers store the entry, but do not learn that it is committed.

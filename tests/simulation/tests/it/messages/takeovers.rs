@@ -15,7 +15,8 @@ fn a_reconnect_that_overtakes_the_release_after_disconnect_fires_no_will() {
         passes(Setup { nodes, ..Setup::default() }, |c| {
             let leader = c.leader(0);
             let follower = leader % 3 + 1;
-            let (device, old) = (device_on(c, leader), c.connect(follower, with_will("car")));
+            let device = device_on(c, leader);
+            let old = c.connect(follower, with_will("car"));
             let release = c.hold(Calls::of(Kind::Propose).from(follower));
             old.disconnect();
             c.until("the release is proposed", |c| c.matched(release) > 0);
@@ -30,7 +31,8 @@ fn a_reconnect_that_overtakes_the_release_after_disconnect_fires_no_will() {
 #[test]
 fn a_takeover_does_not_overtake_messages_that_wait_for_a_lookup() {
     passes(Setup::default(), |c| {
-        let (without_will, device) = (start_fleet(c), device_on(c, 4));
+        let without_will = start_fleet(c);
+        let device = device_on(c, 4);
         let car = c.connect(PUBLISHER_NODE, with_will("car"));
         c.hold(lookups().replies());
         c.hold(Calls::of(Kind::ClaimEnded).to(PUBLISHER_NODE));
@@ -60,7 +62,8 @@ fn a_client_returns_to_its_former_node_although_the_deferral_is_lost() {
 #[test]
 fn a_takeover_waits_for_an_owner_that_replies_slowly() {
     passes(Setup::default(), |c| {
-        let (device, old) = (device_on(c, 4), c.connect(5, with_will("car")));
+        let device = device_on(c, 4);
+        let old = c.connect(5, with_will("car"));
         let release = c.hold(Calls::of(Kind::Propose).from(5));
         let reply = c.hold(Calls::of(Kind::SessionHandover).from(4).to(5).replies());
         old.disconnect();

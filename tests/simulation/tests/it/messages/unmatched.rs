@@ -43,7 +43,8 @@ fn assert_matched(c: &mut Cluster, publisher: &Client, matched: bool) {
 #[test]
 fn a_clean_session_matches_only_while_it_is_subscribed() {
     passes(Setup::default(), |c| {
-        let (publisher, device) = (start_fleet(c), c.connect(4, Connect::clean("sensor")));
+        let publisher = start_fleet(c);
+        let device = c.connect(4, Connect::clean("sensor"));
         assert_matched(c, &publisher, false);
         c.subscribe(&device, FILTER, QoS::AtLeastOnce);
         assert_matched(c, &publisher, true);
@@ -59,7 +60,8 @@ fn a_clean_session_matches_only_while_it_is_subscribed() {
 fn a_persistent_session_matches_only_once_it_is_subscribed() {
     passes(Setup::default(), |c| {
         announce_pattern(c);
-        let (publisher, device) = (start_fleet(c), c.connect(4, Connect::persistent("sensor")));
+        let publisher = start_fleet(c);
+        let device = c.connect(4, Connect::persistent("sensor"));
         assert_matched(c, &publisher, false);
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
             c.subscribe(&device, FILTER, qos);
@@ -75,7 +77,8 @@ fn a_persistent_session_matches_only_once_it_is_subscribed() {
 fn another_subscriber_matches_although_the_named_client_does_not() {
     passes(Setup::default(), |c| {
         announce_pattern(c);
-        let (publisher, _device) = (start_fleet(c), c.connect(4, Connect::persistent("sensor")));
+        let publisher = start_fleet(c);
+        let _device = c.connect(4, Connect::persistent("sensor"));
         for node in [3, PUBLISHER_NODE] {
             let monitor = c.connect(node, Connect::clean("monitor"));
             c.subscribe(&monitor, "devices/#", QoS::AtLeastOnce);
@@ -88,7 +91,8 @@ fn another_subscriber_matches_although_the_named_client_does_not() {
 #[test]
 fn a_qos_0_message_counts_as_matched_if_the_node_does_not_respond() {
     passes(Setup::default(), |c| {
-        let (_publisher, device) = (start_fleet(c), device_on(c, 4));
+        let _publisher = start_fleet(c);
+        let device = device_on(c, 4);
         c.hold(Calls::of(Kind::Stream).from(PUBLISHER_NODE).to(4).replies());
         ensure(matches_over_http(c, QoS::AtMostOnce), "a delivered message was reported as unmatched")?;
         c.expect_payloads(&device, &["http"])

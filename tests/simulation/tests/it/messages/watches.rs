@@ -27,7 +27,8 @@ pub(super) fn make_busy(c: &mut Cluster, publisher: &Client) {
 #[test]
 fn the_suback_of_a_busy_client_that_moves_waits_for_its_watchers() {
     catches(Mutant::WatchersNotNotified, Setup::default(), |c| {
-        let (publisher, old) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let old = device_on(c, 4);
         make_busy(c, &publisher);
         old.disconnect();
         c.until("the connection is closed", |_| old.is_closed());
@@ -46,7 +47,8 @@ fn the_suback_of_a_busy_client_that_moves_waits_for_its_watchers() {
 #[test]
 fn a_frozen_node_delays_a_suback_only_if_it_watches_and_only_until_it_is_fenced() {
     passes(Setup { lease_ms: 1_000, ..Setup::default() }, |c| {
-        let (publisher, _old) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let _old = device_on(c, 4);
         make_busy(c, &publisher);
         c.publish(&publisher, "devices/quiet/cmd", "once", QoS::AtLeastOnce);
         c.run(100);
@@ -69,7 +71,8 @@ fn a_frozen_node_delays_a_suback_only_if_it_watches_and_only_until_it_is_fenced(
 #[test]
 fn a_busy_clean_client_costs_no_inbox_write_until_it_becomes_persistent() {
     catches(Mutant::WatchersNotNotified, Setup::default(), |c| {
-        let (publisher, clean) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let clean = device_on(c, 4);
         for number in 0..20 {
             let stored = c.connect(3, Connect::persistent(&format!("stored{number}")));
             c.subscribe(&stored, &format!("devices/stored{number}/#"), QoS::AtLeastOnce);
@@ -91,7 +94,8 @@ fn a_busy_clean_client_costs_no_inbox_write_until_it_becomes_persistent() {
 #[test]
 fn an_unused_watch_ends_together_with_its_cached_location() {
     passes(Setup::default(), |c| {
-        let (publisher, _old) = (start_fleet(c), device_on(c, 4));
+        let publisher = start_fleet(c);
+        let _old = device_on(c, 4);
         make_busy(c, &publisher);
         c.within(21_000, "the watch ends", |c| !is_watched(c))?;
         let moved = device_on(c, 3);

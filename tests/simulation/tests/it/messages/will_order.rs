@@ -96,7 +96,8 @@ fn a_second_takeover_waits_for_the_node_that_publishes_the_first_will() {
 #[test]
 fn a_reconnect_waits_until_the_leader_has_dispatched_the_will_to_a_shared_subscription() {
     catches(Mutant::WillPublisherNotFlushed, Setup::default(), |c: &mut Cluster| {
-        let (member, leader) = (watch(c, 4, "$share/g/devices/+/status"), c.leader(0));
+        let member = watch(c, 4, "$share/g/devices/+/status");
+        let leader = c.leader(0);
         let rule = c.hold(Calls::of(Kind::Stream).from(leader).to(4));
         lose_device(c, 5);
         reconnect_during(c, rule, 5, device());
@@ -107,7 +108,8 @@ fn a_reconnect_waits_until_the_leader_has_dispatched_the_will_to_a_shared_subscr
 #[test]
 fn a_shared_subscription_gets_the_will_that_a_failed_leader_did_not_dispatch() {
     passes(Setup::default(), |c: &mut Cluster| {
-        let (member, leader) = (watch(c, 4, "$share/g/devices/+/status"), c.leader(0));
+        let member = watch(c, 4, "$share/g/devices/+/status");
+        let leader = c.leader(0);
         c.hold(Calls::of(Kind::Stream).from(leader).to(4));
         lose_device(c, 5);
         let online = c.begin_connect(5, device()).publish(STATUS, "online", QOS);
@@ -243,7 +245,8 @@ fn the_next_inbox_leader_gives_no_replaced_will_to_a_new_subscription() {
 fn a_reconnect_during_a_subscribe_waits_for_the_new_route() {
     for filtered_feeds in [true, false] {
         let mut setup = Setup::default();
-        (setup.groups.filtered_feeds, setup.groups.pattern_routes) = (filtered_feeds, filtered_feeds);
+        setup.groups.filtered_feeds = filtered_feeds;
+        setup.groups.pattern_routes = filtered_feeds;
         catches(Mutant::SubscribesBehindFeed, setup, |c: &mut Cluster| {
             let watcher = c.connect(4, Connect::persistent("watcher"));
             c.run(1500);
@@ -415,7 +418,8 @@ fn short_lease(filtered_feeds: bool) -> Setup {
 
 /// Node 5 takes the device over and dies before it reads the will. Returns one subscriber of each kind.
 fn lose_publisher(c: &mut Cluster, next: Connect) -> [Client; 3] {
-    let (stored, member) = (c.connect(2, Connect::persistent("stored")), c.connect(3, Connect::clean("member")));
+    let stored = c.connect(2, Connect::persistent("stored"));
+    let member = c.connect(3, Connect::clean("member"));
     c.subscribe(&stored, ALL_STATUSES, QOS);
     c.subscribe(&member, "$share/g/devices/+/status", QOS);
     let watcher = watch(c, 4, ALL_STATUSES);

@@ -7,7 +7,9 @@ use rollcall_test_simulation::{
 use rollcall_types::{Epoch, LogIndex, NodeId, PartitionId};
 
 fn transition(index: u64, key: &str, epoch: u64, node: u64, began: bool) -> Transition {
-    let (index, epoch, node) = (LogIndex(index), Epoch(epoch), NodeId(node));
+    let index = LogIndex(index);
+    let epoch = Epoch(epoch);
+    let node = NodeId(node);
     Transition { index, key: key.to_owned(), epoch, node, began }
 }
 
@@ -24,7 +26,8 @@ fn truth() -> Truth {
 
 fn operation(node: u64, key: &str, (begun, ended): (u64, u64), outcome: Outcome) -> Operation {
     let moment = |order| Moment { order, ms: order };
-    let (begun, ended) = (moment(begun), Some(moment(ended)));
+    let begun = moment(begun);
+    let ended = Some(moment(ended));
     Operation { node: NodeId(node), key: key.to_owned(), partition: PartitionId(0), begun, ended, outcome }
 }
 

@@ -8,8 +8,8 @@ use rollcall_test_simulation::{
 /// So much must have been done for a scenario to say something.
 fn busy(operations: &[Operation], claims: usize, answers: usize) {
     let count = |wanted: fn(&Outcome) -> bool| operations.iter().filter(|o| wanted(&o.outcome)).count();
-    let (claimed, answered) =
-        (count(|o| matches!(o, Outcome::Claimed(_))), count(|o| matches!(o, Outcome::Answered(_))));
+    let claimed = count(|o| matches!(o, Outcome::Claimed(_)));
+    let answered = count(|o| matches!(o, Outcome::Answered(_)));
     assert!(claimed >= claims && answered >= answers, "{claimed} claims and {answered} answers are too few");
 }
 

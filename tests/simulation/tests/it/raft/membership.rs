@@ -47,7 +47,8 @@ fn vote(
     leader: u64,
     voters: &BTreeSet<NodeId>,
 ) -> rollcall_test_simulation::Pending<Result<(), String>> {
-    let (group, voters) = (handle(world, leader), voters.clone());
+    let group = handle(world, leader);
+    let voters = voters.clone();
     world.on(leader, |_| async move { group.set_voters(&voters, false).await })
 }
 

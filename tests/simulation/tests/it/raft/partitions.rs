@@ -42,7 +42,8 @@ fn a_leader_that_is_cut_off_answers_nothing_and_the_others_go_on() {
 fn an_isolated_follower_fails_reads_in_time_and_never_serves_local_state() {
     let mut world = World::new(&Setting::three(2));
     let leader = world.elected(0, &[]);
-    let (cut_off, other) = (world.others(leader)[0], world.others(leader)[1]);
+    let cut_off = world.others(leader)[0];
+    let other = world.others(leader)[1];
     let granted = world.claimed(other, "held");
     assert!(world.answered(cut_off, "held").online);
     world.isolate(cut_off, Cut::Drops);
@@ -115,7 +116,8 @@ fn in_a_partial_partition_nodes_that_reach_the_leader_serve_and_no_read_is_wrong
     for seed in 5..8 {
         let mut world = World::new(&Setting::three(seed));
         let leader = world.elected(0, &[]);
-        let (bridge, far) = (world.others(leader)[0], world.others(leader)[1]);
+        let bridge = world.others(leader)[0];
+        let far = world.others(leader)[1];
         world.load(true);
         world.cut(leader, far, Cut::Drops);
         world.run(3000);

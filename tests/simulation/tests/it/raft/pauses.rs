@@ -38,7 +38,8 @@ fn a_paused_follower_does_not_reuse_an_in_flight_read_point_for_a_later_query() 
     for moment in 0..MOMENTS {
         let mut world = World::new(&Setting::three(40 + moment));
         let leader = world.elected(0, &[]);
-        let (reader, writer) = (world.others(leader)[0], world.others(leader)[1]);
+        let reader = world.others(leader)[0];
+        let writer = world.others(leader)[1];
         let granted = world.claimed(writer, "held");
         assert!(world.answered(reader, "held").online);
         let first = world.status(reader, "held");

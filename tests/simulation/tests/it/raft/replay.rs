@@ -31,7 +31,8 @@ fn run(seed: u64) -> (Vec<String>, (u64, u64)) {
 fn the_same_seed_produces_identical_packets() {
     let mut traces = Vec::new();
     for seed in [7, 8] {
-        let (first, second) = (run(seed), run(seed));
+        let first = run(seed);
+        let second = run(seed);
         let differs = first.0.iter().zip(&second.0).find(|(a, b)| a != b);
         assert_eq!(differs, None, "seed {seed}");
         assert_eq!(first.1, second.1, "seed {seed}");

@@ -22,9 +22,11 @@ const QUEUE_TIME: Duration = Duration::from_secs(1);
 const SEED: u64 = 1;
 
 fn start(receivers: usize) -> Group {
-    let (target, mut drained_at) = (Target::default(), vec![Instant::now(); receivers]);
+    let target = Target::default();
+    let mut drained_at = vec![Instant::now(); receivers];
     target.respond_with(move |record| {
-        let (key, now) = (record.key.parse::<u64>().unwrap(), Instant::now());
+        let key = record.key.parse::<u64>().unwrap();
+        let now = Instant::now();
         let receiver = key as usize % receivers;
         if key != OTHER_KEY {
             if drained_at[receiver] >= now + QUEUE_TIME {
@@ -59,7 +61,9 @@ async fn a_backlog_beyond_the_memory_delays_no_other_key_and_keeps_its_receivers
 #[tokio::test(start_paused = true)]
 async fn keys_keep_their_order_while_they_change_receivers_fail_and_get_new_leaders() {
     for seed in 1..=8_u64 {
-        let (mut group, mut state, has_failovers) = (start(1), seed, seed % 2 == 0);
+        let mut group = start(1);
+        let mut state = seed;
+        let has_failovers = seed % 2 == 0;
         group.target.respond_with(move |_| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             match (state >> 33) % 64 {
@@ -99,7 +103,8 @@ impl Sink for Publisher {
 
 #[tokio::test(start_paused = true)]
 async fn other_topics_pass_a_backlog_of_the_sink_itself_which_is_not_copied() {
-    let (mut group, publisher) = (start(1), Publisher::default());
+    let mut group = start(1);
+    let publisher = Publisher::default();
     group.settings = serde_json::json!({"type": "republish", "topic": "out/${clientid}"});
     group.start_leader((Box::new(publisher.clone()) as Box<dyn Sink>).into());
     for round in 1..=6 {

@@ -118,7 +118,9 @@ async fn skipping_a_deferred_record_releases_its_key() {
     sleep(3 * SECOND).await;
     let spool = group.log.retry_spool();
     let stored = group.log.read(&spool, spool.head.offset, 1).await.unwrap().remove(0);
-    let (number, from, to) = (spool.number, spool.head, spool.head.after(&stored));
+    let number = spool.number;
+    let from = spool.head;
+    let to = spool.head.after(&stored);
     let record = Deferred::decode(&stored).unwrap().record;
     let moved = vec![Arc::new(DeadLetter { failed_at_ms: 0, reason: "skipped".into(), record }.encode())];
     let advance = Advance { spool: SpoolId::Retries(SINK.into()), number, from, to, moved };

@@ -145,7 +145,9 @@ impl Group {
 
     pub(super) fn publish_with(&self, key: u64, bytes: usize, retain: bool) {
         let sequence = self.log.spool().tail.sequence;
-        let (topic, payload, properties) = (sequence.to_string(), vec![0; bytes], MessageProperties::default());
+        let topic = sequence.to_string();
+        let payload = vec![0; bytes];
+        let properties = MessageProperties::default();
         self.log.append(&Record {
             id: MessageId::new(self.clock.unix_ms(), 1, sequence),
             client_id: ClientId::new(key.to_string().as_str()).unwrap(),
@@ -183,7 +185,9 @@ impl Group {
     /// Returns the number of duplicates.
     pub(super) fn check(&self) -> Result<usize, String> {
         let stored = self.target.script.lock().stored.clone();
-        let (mut seen, mut newest, mut last) = (BTreeSet::new(), HashMap::new(), HashMap::new());
+        let mut seen = BTreeSet::new();
+        let mut newest = HashMap::new();
+        let mut last = HashMap::new();
         for (key, sequence) in &stored {
             last.insert(key, *sequence);
             if seen.insert(*sequence) && newest.insert(key, *sequence) > Some(*sequence) {

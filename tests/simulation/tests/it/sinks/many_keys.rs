@@ -160,7 +160,8 @@ async fn no_seed_delays_healthy_keys_beyond_one_attempt_per_failing_key() {
         let mut chance = Chance::new(seed, &[]);
         let failure = chance.one_of(&[Failure::Unavailable, Failure::Refused, Failure::RetryAfter(20), Failure::Hang]);
         let failing = (keys * chance.one_of(&[10, 50, 99])).div_ceil(100);
-        let (healthy, rounds) = (u64::from(keys - failing).max(1), 1 + chance.below(2));
+        let healthy = u64::from(keys - failing).max(1);
+        let rounds = 1 + chance.below(2);
         let bytes = chance.one_of(&[10, 4_000, 100_000]).min(5_000_000 / failing as usize);
         let group = start(failure);
         assert_current(&group, healthy / 2, 1).await;
@@ -247,7 +248,9 @@ async fn a_slow_request_in_batch_mode_delays_only_its_keys_and_is_sent_once() {
 async fn a_shared_token_bucket_is_used_and_rejects_few_requests() {
     let group = start(Failure::RetryAfter(1));
     group.target.script.lock().is_rate_limit = true;
-    let (mut tokens, mut filled_at, mut rejected) = (20.0_f64, Instant::now(), 0);
+    let mut tokens = 20.0_f64;
+    let mut filled_at = Instant::now();
+    let mut rejected = 0;
     group.target.respond_with(move |_| {
         tokens = (tokens + 10.0 * filled_at.elapsed().as_secs_f64()).min(20.0);
         filled_at = Instant::now();

@@ -46,7 +46,8 @@ impl MemoryLog {
     }
 
     pub(super) fn append(&self, record: &Record) {
-        let (unix_ms, record) = (record.id.time().unix_ms(), Arc::new(encode_record(record)));
+        let unix_ms = record.id.time().unix_ms();
+        let record = Arc::new(encode_record(record));
         let exports = vec![Export { record, unix_ms, spools: vec![self.id()], dropped: Vec::new() }];
         self.apply(SpoolChange::Feed { partition: PartitionId(0), after: None, through: None, exports });
     }

@@ -139,7 +139,9 @@ async fn skipping_the_blocking_record_releases_its_key_and_repeats_nothing() {
     group.publish_for(20, 3).await;
     let spool = group.log.spool();
     let record = group.log.read(&spool, spool.head.offset, 1).await.unwrap().remove(0);
-    let (number, from, to) = (spool.number, spool.head, spool.head.after(&record));
+    let number = spool.number;
+    let from = spool.head;
+    let to = spool.head.after(&record);
     let moved = vec![Arc::new(DeadLetter { failed_at_ms: 0, reason: "skipped".into(), record }.encode())];
     group
         .log

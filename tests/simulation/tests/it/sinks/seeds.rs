@@ -29,8 +29,10 @@ fn fail_partly(target: &Target, unavailable_key: String, refused_percent: u64, m
 
 /// Returns what the target has stored.
 async fn run(seed: u64) -> Result<Vec<(String, u64)>, String> {
-    let (mut chance, target) = (Chance::new(seed, &[]), Target::default());
-    let (keys, mut group) = (chance.one_of(&[1, 3, 40]), Group::start(target.clone(), seed));
+    let mut chance = Chance::new(seed, &[]);
+    let target = Target::default();
+    let keys = chance.one_of(&[1, 3, 40]);
+    let mut group = Group::start(target.clone(), seed);
     fail_partly(&target, String::new(), 0, chance.clone());
     for _ in 0..STEPS {
         for _ in 0..chance.below(20) {
@@ -78,8 +80,10 @@ async fn a_cursor_that_advances_before_the_acknowledgement_is_found() {
 
 /// Each key works, fails or is congested for a while, with backlogs of several times the cache.
 async fn run_beyond_the_cache(seed: u64) -> Result<(), String> {
-    let (mut chance, mut group) = (Chance::new(seed, &[]), Group::start(Target::default(), seed));
-    let (keys, has_failovers) = (chance.one_of(&[2, 7, 150]), chance.percent(50));
+    let mut chance = Chance::new(seed, &[]);
+    let mut group = Group::start(Target::default(), seed);
+    let keys = chance.one_of(&[2, 7, 150]);
+    let has_failovers = chance.percent(50);
     for _ in 0..12 {
         let outcomes: Vec<_> = (0..keys)
             .map(|key| match chance.below(4) {

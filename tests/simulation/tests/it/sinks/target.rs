@@ -82,7 +82,8 @@ impl Target {
 
     pub(super) fn recover(&self) {
         let mut script = self.script.lock();
-        (script.mode, script.respond) = (Mode::Up, None);
+        script.mode = Mode::Up;
+        script.respond = None;
     }
 
     pub(super) fn count(&self) -> usize {
@@ -117,7 +118,8 @@ impl Target {
             Mode::Silent => return None,
             mode => mode,
         };
-        let (mut records, mut failed) = (Vec::new(), HashSet::new());
+        let mut records = Vec::new();
+        let mut failed = HashSet::new();
         for record in batch {
             assert_eq!(record.record.message.topic, record.sequence.to_string(), "the sequence number has changed");
             if script.failure_time.is_some() && failed.len() == CONCURRENCY {
@@ -193,7 +195,8 @@ impl Sink for WithStragglers {
             self.detach(batch, (0..batch.len()).collect());
             return BatchOutcome::default();
         }
-        let (mut slow, mut quick) = (Vec::<usize>::new(), Vec::new());
+        let mut slow = Vec::<usize>::new();
+        let mut quick = Vec::new();
         for (index, record) in batch.iter().enumerate() {
             if slow.len() < CONCURRENCY && slow.iter().all(|other| batch[*other].key != record.key) {
                 if straggles(record) {

@@ -190,7 +190,8 @@ async fn a_source_waits_only_at_a_message_for_the_slow_subscriber() {
 
 /// Returns the published numbers after random faults and leader changes.
 async fn run_faults(seed: u64) -> Vec<usize> {
-    let (mut world, mut chance) = (World::new(0), Chance::new(seed, &[]));
+    let mut world = World::new(0);
+    let mut chance = Chance::new(seed, &[]);
     let slow = Link::Slow(Duration::from_millis(60));
     for _ in 0..30 {
         world.produce(20);

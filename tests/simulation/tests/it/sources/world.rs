@@ -78,7 +78,8 @@ impl State {
         let others =
             self.subscribers.iter().enumerate().map(|(id, one)| (id.to_string(), one.topic.clone(), one.queue));
         let backlogs = others.chain(worker).filter_map(|(id, topic, length)| {
-            let (client_id, is_congested) = (ClientId::new(&id).ok()?, length > LIMITS.queue_messages / 2);
+            let client_id = ClientId::new(&id).ok()?;
+            let is_congested = length > LIMITS.queue_messages / 2;
             Some((topic, ClientBacklog { messages: length as u64, bytes: 0, client_id, is_congested }))
         });
         backlogs.collect()
@@ -121,7 +122,8 @@ impl World {
         let Ok(body) = serde_json::from_value(body) else { panic!("invalid settings") };
         let settings = SourceKind::compile(vec![("in".to_owned(), body)])["in"].clone();
         self.state().term += 1;
-        let (state, term) = (self.state.clone(), self.state().term);
+        let state = self.state.clone();
+        let term = self.state().term;
         let host = Arc::new(Leader { state: state.clone(), term });
         let connect =
             move || -> Box<dyn Source> { Box::new(Connection { state: state.clone(), next: 0, fetch_max: 0 }) };
@@ -156,7 +158,8 @@ impl Source for Connection {
 
     fn configure(&mut self, options: SourceOptions) {
         let mut state = self.state.lock();
-        (self.next, self.fetch_max) = (state.committed, options.fetch_bytes_max / RECORD_BYTES);
+        self.next = state.committed;
+        self.fetch_max = options.fetch_bytes_max / RECORD_BYTES;
         state.connections.push(options);
     }
 
@@ -218,7 +221,8 @@ impl SourceHost for Leader {
     }
 
     async fn publish(&self, message: &Arc<Message>, _: Option<RetainedVersion>) -> Dispatched {
-        let (state, failure) = (self.state.clone(), self.state.lock().failure);
+        let state = self.state.clone();
+        let failure = self.state.lock().failure;
         let number = message.payload.first_chunk().copied().map(usize::from_be_bytes);
         match failure {
             _ if message.retain => Dispatched::Complete(PublishOutcome::RetainedLimit),

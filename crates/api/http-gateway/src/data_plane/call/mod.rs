@@ -104,7 +104,9 @@ impl Worker {
         client_id: ClientId,
         options: CallOptions,
     ) -> Result<CallResult, Problem> {
-        let (id, limits, metrics) = (from.message_id, &self.write_limits, &self.request_metrics);
+        let id = from.message_id;
+        let limits = &self.write_limits;
+        let metrics = &self.request_metrics;
         let deadline = received_at + options.timeout()?;
         let subscribe_wait_ms = if options.wait { SUBSCRIBE_WAIT_MS } else { 0 };
         let public_id = options.new_id(id);
@@ -207,7 +209,8 @@ async fn attempt_call(
             }
             Box::pin(access.check(&call)).await
         };
-        let (mut shutting_down, began) = (deps.shutting_down.clone(), Instant::now());
+        let mut shutting_down = deps.shutting_down.clone();
+        let began = Instant::now();
         let stopping = async { shutting_down.wait_for(|is_set| *is_set).await.is_ok() };
         tokio::select! {
             biased;

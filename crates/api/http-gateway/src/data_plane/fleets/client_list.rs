@@ -53,7 +53,8 @@ async fn members(
     names: Arc<BTreeSet<String>>,
     query: DeviceQuery,
 ) -> Result<(Vec<ClientId>, Option<ClientId>), FleetError> {
-    let (mut ids, mut ends) = (BTreeSet::<ClientId>::new(), Vec::<ClientId>::new());
+    let mut ids = BTreeSet::<ClientId>::new();
+    let mut ends = Vec::<ClientId>::new();
     for name in names.iter() {
         let page = match fleets.devices(DeviceQuery { fleet: name.clone(), ..query.clone() }).await {
             Err(FleetError::UnknownFleet) => continue,

@@ -143,7 +143,8 @@ async fn device_page(
 ) -> Result<FleetDevicePage, Problem> {
     let scope = CursorScope::of_devices(&query);
     let page = fleets.devices(query).await?;
-    let (total, cursor) = (page.total(), page.next_cursor().map(|next| scope.encode(&next)));
+    let total = page.total();
+    let cursor = page.next_cursor().map(|next| scope.encode(&next));
     let mut devices = page.into_items();
     restricted::recount_alerts(&*fleets, &restriction, &mut devices).await?;
     Ok(FleetDevicePage { devices: devices.iter().map(responses::device).collect(), total, cursor })
@@ -171,7 +172,8 @@ async fn alert_page(
         }
         None => restricted::alerts(&*fleets, &restriction, &summaries, query).await?,
     };
-    let (total, cursor) = (page.total(), page.next_cursor().map(|next| scope.encode(&next)));
+    let total = page.total();
+    let cursor = page.next_cursor().map(|next| scope.encode(&next));
     Ok(AlertPage { alerts: page.into_items().iter().map(responses::alert).collect(), rules, total, cursor })
 }
 

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 /// Appends a record one second after the last one.
 fn record(running: &Running, name: &str, deed: AuditAction, object: &str) {
     let mut state = running.world.cluster.lock().unwrap();
-    let (request, at) = (state.applied().0, ClusterTime(state.time().0 + 1_000));
+    let request = state.applied().0;
+    let at = ClusterTime(state.time().0 + 1_000);
     let by = Actor { name: name.to_owned(), ..Actor::default() };
     let change = ManagedChange::Note { deed, object: object.to_owned(), detail: String::new() };
     let change = ClusterChange::Manage(Box::new(ManagedRequest { by, request, only_if: Condition::Always, change }));

@@ -54,7 +54,8 @@ impl Backups for FakeBackups {
         if let Some(refusal) = refusal {
             return Err(refusal);
         }
-        let (mut bytes, mut cut) = (Vec::new(), false);
+        let mut bytes = Vec::new();
+        let mut cut = false;
         while let Some(piece) = file.next().await {
             match piece {
                 Ok(piece) => bytes.extend_from_slice(&piece),

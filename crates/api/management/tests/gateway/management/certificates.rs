@@ -36,7 +36,8 @@ fn device(of: &CertifiedIssuer<'static, KeyPair>, name: &str) -> String {
 fn authorities_and_certificates_are_registered_updated_and_deleted() {
     let (_running, mut connection) = running_as(Role::Admin);
     let works = authority("works");
-    let (first, second) = (device(&works, "device-1"), device(&works, "device-2"));
+    let first = device(&works, "device-1");
+    let second = device(&works, "device-2");
     let given = |pem: &str| json!({ "certificate": pem });
     let (status, problem) = call(&mut connection, "POST", "certificates", &given(&first));
     assert_eq!((status, &problem["code"]), (422, &json!("invalid_certificate")), "its authority comes first");
@@ -96,7 +97,8 @@ fn authorities_and_certificates_are_registered_updated_and_deleted() {
 #[test]
 fn authority_registration_accepts_proof_of_key_possession() {
     let (_running, mut connection) = running_as(Role::Admin);
-    let (works, stranger) = (authority("works"), authority("stranger"));
+    let works = authority("works");
+    let stranger = authority("stranger");
     let (_, cluster) = call(&mut connection, "GET", "cluster", &Value::Null);
     let id = cluster["id"].as_str().unwrap();
     for (proof, status) in [

@@ -121,12 +121,14 @@ fn a_viewer_reads_no_private_key_and_no_url_path_and_the_response_can_be_put_bac
         ("sinks", json!({"type": "http", "url": "https://h/hunter2?code=hunter2", "tls": tls})),
         ("sources", json!({"type": "mqtt", "url": "mqtts://h", "filters": ["a"], "tls": tls})),
     ] {
-        let (path, edit) = (format!("{kind}/a"), json!({"remark": "edited"}));
+        let path = format!("{kind}/a");
+        let edit = json!({"remark": "edited"});
         let saved = put(&mut connection, &path, &body);
         assert_eq!(saved["tls"], json!({"ca": CERTIFICATE, "certificate": CERTIFICATE}));
         assert_eq!(saved["url"], body["url"]);
         *running.world.role.lock().unwrap() = Role::Viewer;
-        let (shown, before) = (first(&mut connection, kind), stored(&running, kind));
+        let shown = first(&mut connection, kind);
+        let before = stored(&running, kind);
         assert!(!shown.to_string().contains("hunter2"), "{shown}");
         *running.world.role.lock().unwrap() = Role::Admin;
         put(&mut connection, &path, &merged(shown, &edit));

@@ -18,7 +18,8 @@ const QUERIES: [&str; 5] =
 /// Repeating it only advances the cluster's time.
 pub(super) fn adopt_format_8(running: &Running, after_ms: u64) {
     let mut state = running.world.cluster.lock().unwrap();
-    let (index, at) = (LogIndex(state.applied().0 + 1), state.time().plus_ms(after_ms));
+    let index = LogIndex(state.applied().0 + 1);
+    let at = state.time().plus_ms(after_ms);
     let change = ClusterChange::AdoptFormat { version: 8, asked: [NodeId(1)].into() };
     state.apply(index, ClusterCommand { at, change });
 }

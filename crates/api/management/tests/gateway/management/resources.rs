@@ -25,7 +25,8 @@ pub(super) fn with_format(version: u8) -> (Running, Connection) {
         [ClusterChange::FoundInboxes { asked: asked() }, ClusterChange::AdoptFormat { version, asked: asked() }]
     {
         let mut state = running.world.cluster.lock().unwrap();
-        let (index, at) = (LogIndex(state.applied().0 + 1), state.time());
+        let index = LogIndex(state.applied().0 + 1);
+        let at = state.time();
         state.apply(index, ClusterCommand { at, change });
     }
     (running, connection)

@@ -22,8 +22,10 @@ fn a_viewer_reads_the_load_and_its_history() {
         "sent_per_second": 0.0, "dropped_per_second": 0.0, "connects_per_second": 0.0, "refused_per_second": 0.0,
         "queries_per_second": 0.0,
     });
-    let (mut node, mut point) = (totals.clone(), totals.clone());
-    (node["node"], point["at"]) = (json!("n4"), json!(10_000));
+    let mut node = totals.clone();
+    let mut point = totals.clone();
+    node["node"] = json!("n4");
+    point["at"] = json!(10_000);
     assert_eq!(
         body,
         json!({"interval_ms": 5000, "totals": totals, "nodes": [node], "history": [point], "unanswered": ["n3"]})

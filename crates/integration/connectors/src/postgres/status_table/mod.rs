@@ -138,7 +138,8 @@ impl<'a> StatusTable<'a> {
 
     /// Returns the time of another cluster's recent heartbeat for this table. With `announces`, it also stores one.
     pub async fn other_writer(&mut self, announces: bool) -> Result<Option<String>, ConnectorError> {
-        let (database, cluster_id) = (self.database.clone(), self.context.cluster_id.clone());
+        let database = self.database.clone();
+        let cluster_id = self.context.cluster_id.clone();
         let key = format!("{cluster_id}/{}/table {}", self.context.name, self.settings.table);
         let _turn = database.check_turn().await;
         let mut transaction = database.transaction(timeout_of(self.settings)).await?;
@@ -173,7 +174,8 @@ impl<'a> StatusTable<'a> {
         let mut transaction = database.transaction(timeout_of(self.settings)).await?;
         let work = async {
             let layout = &self.begin(&mut transaction).await?.layout;
-            let (mut rows, mut states) = (Vec::new(), vec![RowState::Missing; expected.records.len()]);
+            let mut rows = Vec::new();
+            let mut states = vec![RowState::Missing; expected.records.len()];
             for (index, record) in expected.records.iter().enumerate() {
                 match layout.mapping.cells(record) {
                     Ok(cells) => rows.push(Row { index, cells }),
@@ -220,7 +222,8 @@ impl<'a> StatusTable<'a> {
             let existing = |row: &Row| if locked.contains_key(&row.index) { Existing::Update } else { Existing::Keep };
             let writes: Vec<_> =
                 rows.iter().map(|row| insert::upsert(&layout.mapping, &[row], existing(row))).collect();
-            let (results, mut repairs) = (write_each(&mut transaction, writes).await?, Repairs::default());
+            let results = write_each(&mut transaction, writes).await?;
+            let mut repairs = Repairs::default();
             let after = read_states(&mut transaction, layout, expected, &rows, false).await?;
             for (row, result) in rows.iter().zip(results) {
                 match (repairs.note(result), after.get(&row.index)) {
@@ -302,7 +305,8 @@ async fn read_states(
     rows: &[Row],
     locks: bool,
 ) -> Result<BTreeMap<usize, RowState>, Error> {
-    let (columns, mut states) = (layout.compared_columns(expected), BTreeMap::new());
+    let columns = layout.compared_columns(expected);
+    let mut states = BTreeMap::new();
     let mut parts = Vec::from_iter((!rows.is_empty()).then_some(rows));
     while !parts.is_empty() {
         let reads = parts.iter().map(|part| layout.compare(part, &columns, locks)).collect();
@@ -320,7 +324,8 @@ async fn read_states(
 }
 
 fn state_of(found: &Rows, row: usize) -> Option<(usize, RowState)> {
-    let (index, key) = (found.get(row, "n")?.parse().ok()?, found.get(row, "key")?.to_owned());
+    let index = found.get(row, "n")?.parse().ok()?;
+    let key = found.get(row, "key")?.to_owned();
     Some((index, if found.get(row, "differs")? == "t" { RowState::Different { key } } else { RowState::Equal { key } }))
 }
 

@@ -103,7 +103,8 @@ impl Layout {
             }));
             object
         };
-        let (mut definitions, mut differs) = (String::new(), "false".to_owned());
+        let mut definitions = String::new();
+        let mut differs = "false".to_owned();
         for index in columns {
             let mapped = &self.mapping.columns[*index];
             let _ = write!(definitions, ", v{index} text, any{index} boolean");
@@ -115,11 +116,12 @@ impl Layout {
             );
             let _ = write!(differs, " OR CASE WHEN e.any{index} THEN false ELSE {test} END");
         }
-        let (table, MappedColumn { sql_name: key, column, .. }) = (&self.mapping.table.name, self.key_column());
+        let table = &self.mapping.table.name;
+        let MappedColumn { sql_name: key, column, .. } = self.key_column();
         let is_row = self.key_test("=", &self.cast(self.key_column(), "e.k"));
         // A cast alone would truncate a long key.
-        let (key_type, lock) =
-            (column.sql_type.as_deref().unwrap_or("text"), if locks { "FOR NO KEY UPDATE SKIP LOCKED" } else { "" });
+        let key_type = column.sql_type.as_deref().unwrap_or("text");
+        let lock = if locks { "FOR NO KEY UPDATE SKIP LOCKED" } else { "" };
         // The limit keeps the planner from scanning the whole table.
         let sql = format!(
             "SELECT e.n, found.* FROM json_to_recordset($1) e(n int, k {key_type}{definitions}), LATERAL (\
@@ -140,8 +142,10 @@ impl Layout {
     /// Selects the next keys, and a `fingerprint` for those that are online. Offline rows count toward the limit, so
     /// that the work does not depend on the size of the table.
     pub(super) fn scan(&self, after: Option<&str>, limit: usize) -> Statement {
-        let (key, online) = (&self.key_column().sql_name, &self.mapping.columns[self.online].sql_name);
-        let (table, order) = (&self.mapping.table.name, &self.indexed_key);
+        let key = &self.key_column().sql_name;
+        let online = &self.mapping.columns[self.online].sql_name;
+        let table = &self.mapping.table.name;
+        let order = &self.indexed_key;
         let condition = if after.is_some() { self.key_test(">", "$1") } else { format!("t.{key} IS NOT NULL") };
         let sql = format!(
             "SELECT t.{key}::text AS key, CASE WHEN lower(t.{online}::text) IN ('true', 't', '1', 'yes', 'y', 'on') \
@@ -153,7 +157,9 @@ impl Layout {
 
     /// Locks a row, unless it has changed since the scan.
     pub(super) fn lock_unchanged(&self, row: &OnlineRow) -> Statement {
-        let (table, is_row, fingerprint) = (&self.mapping.table.name, self.key_test("=", "$1"), self.fingerprint());
+        let table = &self.mapping.table.name;
+        let is_row = self.key_test("=", "$1");
+        let fingerprint = self.fingerprint();
         let sql =
             format!("SELECT 1 FROM {table} t WHERE {is_row} AND {fingerprint} = $2 FOR NO KEY UPDATE SKIP LOCKED");
         Statement::new(sql, vec![Some(row.key.clone()), Some(row.fingerprint.clone())])
@@ -167,14 +173,16 @@ impl Layout {
         if matches!(cells[self.online], None | Some(Parameter::Null)) {
             cells[self.online] = columns[self.online].column.value_type.convert(&Value::Json("false".into())).ok();
         }
-        let (mut updates, mut parameters) = (Vec::new(), vec![Parameter::Text(key.to_owned())]);
+        let mut updates = Vec::new();
+        let mut parameters = vec![Parameter::Text(key.to_owned())];
         for (mapped, cell) in columns.iter().zip(cells) {
             if let Some(value) = cell.filter(|value| *value != Parameter::Null) {
                 parameters.push(value);
                 updates.push(format!("{} = ${}", mapped.sql_name, parameters.len()));
             }
         }
-        let (table, is_row) = (&self.mapping.table.name, self.key_test("=", "$1"));
+        let table = &self.mapping.table.name;
+        let is_row = self.key_test("=", "$1");
         Statement::with_parameters(format!("UPDATE {table} t SET {} WHERE {is_row}", updates.join(",")), parameters)
     }
 }

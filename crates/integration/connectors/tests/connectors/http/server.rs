@@ -77,12 +77,16 @@ impl Server {
 
     async fn listen(tls: Option<TlsAcceptor>, handler: Arc<Handler>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (port, requests, mut task) = (listener.local_addr().unwrap().port(), Log::default(), JoinSet::new());
+        let port = listener.local_addr().unwrap().port();
+        let requests = Log::default();
+        let mut task = JoinSet::new();
         let log = requests.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((socket, _)) = listener.accept().await {
-                let (tls, handler, log) = (tls.clone(), handler.clone(), log.clone());
+                let tls = tls.clone();
+                let handler = handler.clone();
+                let log = log.clone();
                 connections.spawn(async move {
                     match tls {
                         Some(tls) => serve(tls.accept(socket).await?, handler, log).await,

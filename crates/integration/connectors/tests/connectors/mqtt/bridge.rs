@@ -95,7 +95,8 @@ async fn a_sink_keeps_its_client_id_and_reports_its_state() {
 #[tokio::test]
 async fn an_expired_message_is_dropped_and_another_carries_its_remaining_time() {
     let Some(broker) = Mosquitto::open() else { return };
-    let (mut reader, mut batch) = (subscribed(broker.port, "there", json!({})).await, numbered("t/a", 2));
+    let mut reader = subscribed(broker.port, "there", json!({})).await;
+    let mut batch = numbered("t/a", 2);
     for (record, expiry_s) in batch.iter_mut().zip([99, 600]) {
         record.received_at = received_ago(100);
         message(record).properties.expiry_s = Some(expiry_s);
@@ -135,10 +136,12 @@ async fn only_a_message_that_returns_through_the_brokers_own_bridge_is_stopped_o
         ("127.0.0.1", 99, None),
         ("127.0.0.2", 1, None),
     ] {
-        let (mut sink, mut found) = (sink(broker.port, json!({})), None);
+        let mut sink = sink(broker.port, json!({}));
+        let mut found = None;
         for round in 0..20 {
             let mut copy = record(round, "t/a", "k", "same");
-            (copy.received_at, copy.record.address) = (received_ago(0), address.into());
+            copy.received_at = received_ago(0);
+            copy.record.address = address.into();
             if round >= first_bridged {
                 message(&mut copy).properties.user.push((VIA_PROPERTY.into(), VIA_MQTT_3_BRIDGE.into()));
             }
@@ -153,10 +156,12 @@ async fn only_a_message_that_returns_through_the_brokers_own_bridge_is_stopped_o
 #[tokio::test]
 async fn a_loop_is_paused_although_rules_change_its_payload() {
     let Some(broker) = Mosquitto::open() else { return };
-    let (mut sink, mut paused) = (sink(broker.port, json!({})), None);
+    let mut sink = sink(broker.port, json!({}));
+    let mut paused = None;
     for round in 0..100 {
         let mut copy = record(round, "t/a", "k", "");
-        (copy.received_at, copy.record.address) = (received_ago(0), "127.0.0.1".into());
+        copy.received_at = received_ago(0);
+        copy.record.address = "127.0.0.1".into();
         message(&mut copy).payload = (round + 1).to_string().into_bytes();
         message(&mut copy).properties.user.push((VIA_PROPERTY.into(), VIA_MQTT_3_BRIDGE.into()));
         BridgedPayload::new(round.to_string().as_bytes()).write(message(&mut copy));

@@ -92,7 +92,8 @@ async fn a_refused_message_is_not_overtaken_and_other_topics_are_not_sent_twice(
     };
     join!(client, async {
         let mut peer = Peer::accept(&listener, &[]).await;
-        let (first, second) = (peer.expect_publish("a0").await, peer.expect_publish("b0").await);
+        let first = peer.expect_publish("a0").await;
+        let second = peer.expect_publish("b0").await;
         peer.puback(&first, 0x97).await;
         peer.puback(&second, 0).await;
         peer.answer("a0", 0).await;
@@ -104,7 +105,8 @@ async fn a_refused_message_is_not_overtaken_and_other_topics_are_not_sent_twice(
 #[tokio::test]
 async fn without_strict_order_the_window_is_receive_maximum_and_a_refusal_repeats_the_rest() {
     let (listener, port) = listen().await;
-    let (batch, mut sink) = (numbered("a", 3), sink(port, json!({"strict_order": false})));
+    let batch = numbered("a", 3);
+    let mut sink = sink(port, json!({"strict_order": false}));
     let client = async {
         let outcome = sink.send(&batch).await;
         assert_waits(&outcome, "not authorized");
@@ -114,7 +116,8 @@ async fn without_strict_order_the_window_is_receive_maximum_and_a_refusal_repeat
     };
     join!(client, async {
         let mut peer = Peer::accept(&listener, &[0x21, 0, 2]).await;
-        let (first, second) = (peer.expect_publish("0").await, peer.expect_publish("1").await);
+        let first = peer.expect_publish("0").await;
+        let second = peer.expect_publish("1").await;
         peer.puback(&first, 0x87).await;
         peer.puback(&second, 0).await;
         for (payload, code) in [("0", 0x90), ("1", 0), ("2", 0x99)] {
@@ -127,7 +130,8 @@ async fn without_strict_order_the_window_is_receive_maximum_and_a_refusal_repeat
 #[tokio::test]
 async fn a_message_that_causes_a_disconnect_is_isolated_and_rejected() {
     let (listener, port) = listen().await;
-    let (batch, mut sink) = ([record(0, "a", "k", "good"), record(1, "b", "k", "bad")], sink(port, json!({})));
+    let batch = [record(0, "a", "k", "good"), record(1, "b", "k", "bad")];
+    let mut sink = sink(port, json!({}));
     let client = async {
         assert_waits(&sink.send(&batch).await, "packet too large");
         let outcome = sink.send(&batch).await;
@@ -148,7 +152,8 @@ async fn a_message_that_causes_a_disconnect_is_isolated_and_rejected() {
 #[tokio::test]
 async fn a_broker_without_qos_1_and_retain_gets_neither() {
     let (listener, port) = listen().await;
-    let (mut batch, mut sink) = (numbered("a", 1), sink(port, json!({})));
+    let mut batch = numbered("a", 1);
+    let mut sink = sink(port, json!({}));
     message(&mut batch[0]).retain = true;
     let (outcome, _peer) = join!(sink.send(&batch), async {
         let mut peer = Peer::accept(&listener, &[0x24, 0, 0x25, 0]).await;
@@ -164,7 +169,8 @@ async fn a_broker_without_qos_1_and_retain_gets_neither() {
 #[tokio::test]
 async fn a_silent_broker_is_an_error_and_never_a_rejection() {
     let (listener, port) = listen().await;
-    let (batch, mut sink) = (numbered("a", 2), sink(port, json!({"timeout_ms": 700})));
+    let batch = numbered("a", 2);
+    let mut sink = sink(port, json!({"timeout_ms": 700}));
     let (outcome, _peer) = join!(sink.send(&batch), Peer::accept(&listener, &[]));
     assert_waits(&outcome, "sent no PUBACK");
     let (checked, _peer) = join!(sink.check(), Peer::accept(&listener, &[]));
@@ -274,7 +280,8 @@ async fn a_qos_2_message_of_an_inherited_session_is_received_and_completed() {
 
 #[tokio::test]
 async fn a_sink_uses_a_fallback_while_its_url_is_down() {
-    let ((listener, port), (_socket, closed)) = (listen().await, closed_port());
+    let (listener, port) = listen().await;
+    let (_socket, closed) = closed_port();
     let mut sink = sink(closed, json!({"fallback_urls": [format!("mqtt://127.0.0.1:{port}")]}));
     let client = async { assert_eq!(sink.send(&numbered("a", 1)).await, delivered(1)) };
     join!(client, async {

@@ -72,7 +72,8 @@ async fn a_sink_follows_the_writable_host() {
 async fn each_failure_names_its_cause(target: &Target, ca: &str) {
     let by_name = format!("postgres://localhost:{}/{DATABASE}", target.server.port());
     let with = |query: &str, ca: &str| json!({"url": format!("{by_name}?{query}"), "tls": {"ca": ca}});
-    let (other_ca, mut md5) = (identity().certificate, with("sslmode=verify-ca&channel_binding=require", ca));
+    let other_ca = identity().certificate;
+    let mut md5 = with("sslmode=verify-ca&channel_binding=require", ca);
     md5["username"] = json!("writer");
     for (query, ca) in [("sslmode=verify-ca&channel_binding=require", ca), ("sslmode=no-verify", &other_ca)] {
         let more = with(&format!("{query}&options=-c%20search_path%3Diot"), ca);

@@ -10,7 +10,8 @@ use serde_json::json;
 
 #[tokio::test]
 async fn busy_nodes_leave_connections_free_and_a_refusal_fails_no_query() {
-    let (settings, hba) = (vec!["max_connections = 25".to_owned()], vec!["host all all 127.0.0.1/32 trust".to_owned()]);
+    let settings = vec!["max_connections = 25".to_owned()];
+    let hba = vec!["host all all 127.0.0.1/32 trust".to_owned()];
     let Some(mut target) = Target::start(&PostgresOptions { settings, hba, ..PostgresOptions::default() }) else {
         return;
     };
@@ -26,7 +27,8 @@ async fn busy_nodes_leave_connections_free_and_a_refusal_fails_no_query() {
     target.server.admin_query(&format!("ALTER ROLE {USERNAME} CONNECTION LIMIT 1"));
     target.server.restart();
     let config = config(&target.address, "");
-    let (pool, query) = (Pool::new(8, Sizing::Fixed, move || Ok(config.clone())), ["SELECT".into()]);
+    let pool = Pool::new(8, Sizing::Fixed, move || Ok(config.clone()));
+    let query = ["SELECT".into()];
     pool.query(&query, PROMPTLY).await.unwrap();
     assert!(join_all((0..8).map(|_| pool.query(&query, PROMPTLY))).await.iter().all(Result::is_ok));
 }

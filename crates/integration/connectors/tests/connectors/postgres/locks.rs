@@ -59,7 +59,8 @@ pub(super) async fn a_locked_table_is_an_outage(target: &Target) {
 pub(super) async fn hung_sinks_leave_connections_for_a_healthy_one(target: &Target) {
     target.sql("CREATE TABLE hung (n int, slow text DEFAULT pg_sleep(300)); CREATE TABLE healthy (n int)");
     let url = format!("postgres://{}/{DATABASE}", target.server.address());
-    let (more, mut hung) = (json!({"url": url, "timeout_ms": 300_000}), JoinSet::new());
+    let more = json!({"url": url, "timeout_ms": 300_000});
+    let mut hung = JoinSet::new();
     for name in 0..16 {
         let context = Context { name: name.to_string().into(), ..context() };
         let mut sink = postgres::sink(&target.settings("hung", more.clone()), context);

@@ -52,7 +52,8 @@ pub(super) async fn other_records_with_the_same_numbers_are_new(target: &Target)
 }
 
 pub(super) async fn only_an_unwritten_record_can_be_skipped(target: &Target) {
-    let (batch, settings) = (numbers(0..2), target.settings("skipping", json!({})));
+    let batch = numbers(0..2);
+    let settings = target.settings("skipping", json!({}));
     assert_eq!(postgres::skip(&settings, context(), &batch[0], "skipped").await, Ok(true));
     target.sql("CREATE TABLE skipping (n int)");
     assert_rejected(&target.write("skipping", &batch).await, &[(0, "skipped")]);
@@ -65,7 +66,8 @@ pub(super) async fn a_stuck_leader_does_not_block_its_successor(target: &Target)
         "CREATE SEQUENCE attempts;
          CREATE TABLE stuck (n int, slow text DEFAULT pg_sleep(CASE nextval('attempts') WHEN 2 THEN 300 ELSE 0 END))",
     );
-    let (batch, mut leader) = (numbers(0..2), target.sink("stuck", json!({"timeout_ms": 300_000})));
+    let batch = numbers(0..2);
+    let mut leader = target.sink("stuck", json!({"timeout_ms": 300_000}));
     let successor = async {
         while target.sql("SELECT last_value FROM attempts") != "2" {
             sleep(Duration::from_millis(20)).await;
@@ -80,7 +82,8 @@ pub(super) async fn a_stuck_leader_does_not_block_its_successor(target: &Target)
 
 pub(super) async fn waiting_records_do_not_enlarge_the_position(target: &Target) {
     target.sql("CREATE TABLE overtaken (n int CHECK (n <> 3))");
-    let (mut all, mut sink) = (numbers(0..6_000), target.sink("overtaken", json!({})));
+    let mut all = numbers(0..6_000);
+    let mut sink = target.sink("overtaken", json!({}));
     let stream = all[0].stream.clone();
     let stored = |what: &str| target.sql(&format!("SELECT {what} FROM rollcall_positions WHERE stream ~ '/{stream}'"));
     let overtaking: Vec<_> = all.iter().step_by(3).cloned().collect();
@@ -105,7 +108,8 @@ pub(super) async fn waiting_records_do_not_enlarge_the_position(target: &Target)
 
 pub(super) async fn dead_letters_behind_a_waiting_record_leave_the_position(target: &Target) {
     target.sql("CREATE TABLE discarded (n int CHECK (n % 8 <> 1))");
-    let (all, mut sink) = (numbers(0..2_400), target.sink("discarded", json!({})));
+    let all = numbers(0..2_400);
+    let mut sink = target.sink("discarded", json!({}));
     // The first record waits, and the second expires unsent.
     let rejected = send(&mut *sink, &all[2..2_399]).await;
     sink.note_discarded(&Vec::from_iter(rejected.iter().map(|(index, _)| *index as u64 + 2).chain([1])));

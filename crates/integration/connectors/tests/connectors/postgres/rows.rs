@@ -54,7 +54,8 @@ pub(super) async fn columns_get_the_fields_with_their_names(target: &Target) {
     ]);
     for output in &mut batch[2..] {
         let properties = &mut Arc::make_mut(&mut output.record.message).properties;
-        (properties.utf8_payload, properties.content_type) = (true, Some("application/json".into()));
+        properties.utf8_payload = true;
+        properties.content_type = Some("application/json".into());
     }
     assert_eq!(target.write("named", &batch).await, []);
     assert_eq!(

@@ -46,8 +46,8 @@ pub(super) async fn rows_are_compared_in_the_types_of_their_columns(target: &Tar
 pub(super) async fn a_repair_overwrites_any_version_but_no_newer_event(target: &Target) {
     let settings =
         create(target, "repaired", "text CHECK (k <> 'rejected')", "('future', false, 99), ('changed', false, 2)");
-    let (mut table, expected) =
-        (StatusTable::new(&settings, context()), online(&["changed", "future", "inserted", "missing", "rejected"]));
+    let mut table = StatusTable::new(&settings, context());
+    let expected = online(&["changed", "future", "inserted", "missing", "rejected"]);
     let states = table.compare(&expected).await.unwrap();
     let current = async {
         assert_eq!(target.sql("TABLE repaired FOR UPDATE SKIP LOCKED"), "");
@@ -94,7 +94,8 @@ pub(super) async fn a_repair_that_a_trigger_skips_is_a_failure(target: &Target) 
         "CREATE FUNCTION skip_row() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
          CREATE TRIGGER guard BEFORE UPDATE ON guarded FOR EACH ROW EXECUTE FUNCTION skip_row()",
     );
-    let (mut table, expected) = (StatusTable::new(&settings, context()), online(&["a"]));
+    let mut table = StatusTable::new(&settings, context());
+    let expected = online(&["a"]);
     let states = table.compare(&expected).await.unwrap();
     let repairs = table.repair(&expected, &states, &[0], async { [0].into() }).await.unwrap();
     assert!(repairs.rows == 0 && repairs.failure.unwrap().contains("triggers"));

@@ -31,7 +31,8 @@ fn select(dialect: RuleDialect, list: &str, payload: &str) -> (NamedOutputs, Vec
     let output = statement.evaluate(&RecordFields::new(&batch[0].record)).unwrap();
     if let Some(json) = statement.encode_verbatim(&output, payload.as_bytes(), false).or(output.payloads().pop()) {
         let message = Arc::make_mut(&mut batch[0].record.message);
-        (message.payload, message.properties.utf8_payload) = (json, true);
+        message.payload = json;
+        message.properties.utf8_payload = true;
         message.properties.content_type = Some("application/json".into());
     }
     (NamedOutputs::of([&statement]), batch)
@@ -39,8 +40,11 @@ fn select(dialect: RuleDialect, list: &str, payload: &str) -> (NamedOutputs, Vec
 
 pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
     target.sql("CREATE TABLE watched (topic text, celsius real, note text)");
-    let (known, unknown, by_name) = (r#"{"celsius":1,"more":2}"#, r#"{"temp":1}"#, json!({}));
-    let (output, payload) = (Some("no column takes the output \"temp\""), Some("a payload has filled no column"));
+    let known = r#"{"celsius":1,"more":2}"#;
+    let unknown = r#"{"temp":1}"#;
+    let by_name = json!({});
+    let output = Some("no column takes the output \"temp\"");
+    let payload = Some("a payload has filled no column");
     for (dialect, list, columns, message, expected) in [
         (Rollcall, "payload.temp AS Celsius", &by_name, unknown, None),
         (Rollcall, "payload.temp AS temp", &by_name, unknown, output),
@@ -66,8 +70,8 @@ pub(super) async fn a_value_without_a_column_is_reported(target: &Target) {
         (Rollcall, "payload.temp AS temp, qos", &json!({"celsius": "temp"}), unknown, None),
         (Rollcall, "payload.temp AS temp", &json!({"topic": "topic", "celsius": "tmp"}), unknown, output),
     ] {
-        let (settings, (outputs, batch)) =
-            (target.settings("watched", json!({"columns": columns})), select(dialect, list, message));
+        let settings = target.settings("watched", json!({"columns": columns}));
+        let (outputs, batch) = select(dialect, list, message);
         let in_advance = postgres::unused_outputs(&settings, context(), &outputs).await.unwrap();
         let observer = Arc::new(Observer(outputs, Mutex::default()));
         assert_eq!(send(&mut *postgres::observed_sink(&settings, context(), Some(observer.clone())), &batch).await, []);
@@ -121,7 +125,8 @@ pub(super) async fn a_view_leaves_the_same_columns_to_the_database_as_its_table(
 
 pub(super) async fn other_rows_decide_whether_an_unknown_error_is_an_outage(target: &Target) {
     target.sql("CREATE TABLE rounded (n numeric, whole int GENERATED ALWAYS AS (n::int) STORED)");
-    let (mut sink, bad) = (target.sink("rounded", json!({})), r#"{"n":"nan"}"#);
+    let mut sink = target.sink("rounded", json!({}));
+    let bad = r#"{"n":"nan"}"#;
     let mut outcomes = async |batch: &[SinkRecord]| sink.send(batch).await.records;
     assert!(matches!(outcomes(&stream([bad])).await[..], [Refused(_)]));
     assert!(matches!(outcomes(&stream([bad, r#"{"n":9}"#])).await[..], [Rejected(_), Unsettled]));

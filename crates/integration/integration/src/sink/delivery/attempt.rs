@@ -17,7 +17,9 @@ impl<L: SinkLog> Delivery<L> {
     /// Runs the actions up to the next send or check. If none is due, returns when one will be.
     pub(super) async fn attempt(&mut self) -> Option<Instant> {
         let tail = self.log.read_limit().unwrap_or(self.spool.tail).sequence;
-        let (deadline, mut error, mut has_read) = (Instant::now() + READ_TIME_MAX, None, false);
+        let deadline = Instant::now() + READ_TIME_MAX;
+        let mut error = None;
+        let mut has_read = false;
         while !self.machine.is_stale {
             let now = Instant::now();
             let may_read = now < deadline && error.is_none();

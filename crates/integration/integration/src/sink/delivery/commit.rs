@@ -28,7 +28,8 @@ impl<L: SinkLog> Delivery<L> {
         if self.machine.has_waiting_keys() && Instant::now() >= self.count_at {
             self.store_delivered().await;
         }
-        let (removal, now) = (self.next_removal().await, Instant::now());
+        let removal = self.next_removal().await;
+        let now = Instant::now();
         let due = self.machine.removal_due(&removal, now);
         if due.is_some_and(|due| due <= now) {
             self.commit(removal).await;
@@ -44,7 +45,8 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             RetrySpoolState::Unsupported
         }));
-        let (mut removal, now) = (self.machine.removal(), Instant::now());
+        let mut removal = self.machine.removal();
+        let now = Instant::now();
         if self.machine.wants_to_defer(&removal, now) {
             let stored = self.log.reread(&self.spool, removal.to.offset, DEFER_READ_BYTES).await;
             // An empty page only postpones the deferral, so the other keys continue.
@@ -167,12 +169,16 @@ impl<L: SinkLog> Delivery<L> {
     /// Counts the discarded records of a removal, and logs its dead letters.
     fn count(&mut self, before: &Spool, removal: &Removal) {
         self.sender.connectors.main.note_discarded(&removal.discarded);
-        let (now, dead, expired) = (Instant::now(), removal.dead.len() as u64, removal.expired());
+        let now = Instant::now();
+        let dead = removal.dead.len() as u64;
+        let expired = removal.expired();
         metrics::count_settled(&self.name, 0, dead, expired);
         if let Some(letter) =
             removal.dead.first().filter(|_| now >= self.log_at).and_then(|letter| DeadLetter::decode(letter))
         {
-            let (sink, (_, group), reason) = (&*self.name, self.log.origin(), letter.reason);
+            let sink = &*self.name;
+            let (_, group) = self.log.origin();
+            let reason = letter.reason;
             tracing::warn!(
                 sink,
                 group = group.0,

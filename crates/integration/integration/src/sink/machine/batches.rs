@@ -52,7 +52,8 @@ impl BatchLimit {
     }
 
     fn spend(&mut self, records: usize, bytes: usize) {
-        (self.records, self.bytes) = (self.records.saturating_sub(records), self.bytes.saturating_sub(bytes));
+        self.records = self.records.saturating_sub(records);
+        self.bytes = self.bytes.saturating_sub(bytes);
     }
 }
 
@@ -77,7 +78,8 @@ fn select<'k>(
         Some(if order == Order::Spool { start.sequence } else { index as u64 })
     };
     // A merge, which looks at a key only when the one before it has a record in the batch.
-    let (mut taken, mut next) = (Vec::<(u64, &Key, usize)>::new(), BinaryHeap::new());
+    let mut taken = Vec::<(u64, &Key, usize)>::new();
+    let mut next = BinaryHeap::new();
     while !left.is_reached() {
         if taken.last().is_none_or(|(.., count)| *count > 0)
             && let Some((id, key)) = keys.next()
@@ -211,7 +213,8 @@ impl Machine {
         match class {
             Class::Retry => {
                 let round = self.keys.front(class).and_then(Key::failure).map_or(0, |failure| failure.round);
-                (self.turns.is_retrying, self.turns.retry_round) = (true, self.turns.retry_round.max(round));
+                self.turns.is_retrying = true;
+                self.turns.retry_round = self.turns.retry_round.max(round);
                 // Retries are not in the order of the spool, so a topic's second retained one depends on its first.
                 let mut topics = HashSet::new();
                 let keys = keys.take_while(|(_, key)| {

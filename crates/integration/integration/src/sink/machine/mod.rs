@@ -179,7 +179,8 @@ impl Machine {
         self.progress.delivered_earlier = previous.delivered_ahead().split_off(&self.progress.head.sequence);
         let is_skip = previous.progress.head != self.progress.head;
         self.pacing.inherit(previous.pacing, is_skip);
-        (self.error, self.is_report_due) = (previous.error, is_skip);
+        self.error = previous.error;
+        self.is_report_due = is_skip;
         self.retained = previous.retained;
     }
 
@@ -271,7 +272,8 @@ impl Machine {
 
     fn set_error(&mut self, error: Option<ConnectorError>, now: Instant) {
         self.error = error.map(|error| error.message);
-        (self.is_report_due, self.check_at) = (true, now + IDLE_CHECK_INTERVAL);
+        self.is_report_due = true;
+        self.check_at = now + IDLE_CHECK_INTERVAL;
     }
 
     fn track_congestions(&mut self, now: Instant) {

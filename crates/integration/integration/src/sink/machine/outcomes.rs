@@ -59,14 +59,16 @@ impl Machine {
         now: Instant,
         unix_ms: u64,
     ) -> bool {
-        let (id, next_round) = (key_of(record), self.turns.retry_round + 1);
+        let id = key_of(record);
+        let next_round = self.turns.retry_round + 1;
         let settled = self.keys.update(id, |key| {
             let State::InFlight { unanswered, cause, .. } = &mut key.state else { return None };
             match (&outcome, &mut *cause) {
                 // A retry that was not sent keeps its round, so a record that ends each batch early cannot starve it.
                 (RecordOutcome::Unsettled, _) => {}
                 (RecordOutcome::Refused(reason) | RecordOutcome::Unavailable(reason), Some(Cause::Failed(failure))) => {
-                    (failure.reason, failure.round) = (reason.clone(), next_round);
+                    failure.reason = reason.clone();
+                    failure.round = next_round;
                     let is_refused_again = is_retry && matches!(outcome, RecordOutcome::Refused(_));
                     if is_refused_again && self.refusals.gives_up(id, &mut failure.refusals, now) {
                         // The key keeps waiting, and its next record is retried in place of this one.
@@ -89,7 +91,8 @@ impl Machine {
                 (RecordOutcome::Congested(receiver), _) => *cause = Some(Cause::Congested(receiver.as_str().into())),
                 (_, Some(Cause::Congested(receiver))) => {
                     if let Some(congestion) = self.congestions.get_mut(&Class::Receiver(receiver.clone())) {
-                        (congestion.progress_at, congestion.due) = (now, now);
+                        congestion.progress_at = now;
+                        congestion.due = now;
                     }
                 }
                 (RecordOutcome::Delivered | RecordOutcome::Rejected(_) | RecordOutcome::Expired, _) => *cause = None,

@@ -31,13 +31,16 @@ impl Driver {
         let sinks = vec![("out".to_owned(), serde_json::from_value(settings).unwrap())];
         let (name, settings) = SinkKind::compile(sinks).pop_first().unwrap();
         let encode = |&(topic, key, bytes): &(&str, &str, usize)| {
-            let (qos, properties) = (QoS::AtLeastOnce, MessageProperties::default());
+            let qos = QoS::AtLeastOnce;
+            let properties = MessageProperties::default();
             let message =
                 Arc::new(Message { topic: topic.into(), payload: vec![1; bytes], qos, retain: true, properties });
-            let (id, client_id) = (MessageId::new(1, 1, 1), ClientId::new(key).unwrap());
+            let id = MessageId::new(1, 1, 1);
+            let client_id = ClientId::new(key).unwrap();
             encode_record(&Record { id, client_id, username: "".into(), address: "".into(), message })
         };
-        let (clock, now) = (Clock::simulated(0), Instant::now());
+        let clock = Clock::simulated(0);
+        let now = Instant::now();
         Driver {
             renderer: Renderer::new(("", InboxGroup(0)), &name, settings.clone(), &Spool::default(), clock.ages()),
             machine: Machine::new(settings, SpoolPosition::default(), Pacing::new(|| clock.backoff(), now), now),
@@ -131,7 +134,9 @@ fn a_closing_loop_stores_what_has_passed_a_failed_record_and_skips_nothing_after
     let Driver { mut machine, renderer, spool, now, .. } = driver;
     assert_eq!(Vec::from_iter(machine.progress.delivered_ahead()), [1]);
 
-    let (mut removal, start, now) = (machine.removal(), SpoolPosition::default(), now + TICK);
+    let mut removal = machine.removal();
+    let start = SpoolPosition::default();
+    let now = now + TICK;
     assert!(machine.wants_to_defer(&removal, now));
     machine.defer(&mut removal, Page::new(start, Vec::new()), &renderer, now);
     assert!(!machine.wants_to_defer(&removal, now), "a failed read is not repeated at once");

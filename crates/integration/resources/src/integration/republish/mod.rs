@@ -54,9 +54,11 @@ impl MessageTemplate {
         value: Option<RecordTemplate>,
     ) -> Result<Self, InvalidResource> {
         let guard = TopicGuard::new(&topic).map_err(|problem| InvalidResource::new("topic", problem))?;
-        let (qos, properties) = (QoS::AtMostOnce, MessageProperties::default());
+        let qos = QoS::AtMostOnce;
+        let properties = MessageProperties::default();
         let mut sample = Message { topic: String::new(), payload: Vec::new(), qos, retain: false, properties };
-        let (mut fields, mut user_properties) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut user_properties = Vec::new();
         for (field, get, set) in FIELDS {
             let template = get(settings).map(|text| RecordTemplate::parse(field, &text)).transpose()?;
             if let Some(constant) = template.as_ref().filter(|template| template.variables().next().is_none()) {
@@ -72,7 +74,8 @@ impl MessageTemplate {
             }
             user_properties.push((name.clone(), RecordTemplate::parse("user_properties", text)?));
         }
-        let (keep_properties, sets_retain) = (settings.keep_properties, settings.retain.is_some());
+        let keep_properties = settings.keep_properties;
+        let sets_retain = settings.retain.is_some();
         let is_json = value.as_ref().is_some_and(|value| value.is_json() && !value.is_bracketed_text());
         Ok(MessageTemplate { topic, guard, value, is_json, keep_properties, sets_retain, fields, user_properties })
     }
@@ -89,7 +92,8 @@ impl MessageTemplate {
 
     /// Fails with the reason if the record can never be published.
     pub(super) fn render(&self, record: &Record) -> Result<Message, String> {
-        let (original, fields) = (&*record.message, &RecordFields::new(record));
+        let original = &*record.message;
+        let fields = &RecordFields::new(record);
         let count = |wanted: &str| original.properties.user.iter().filter(|(name, _)| name == wanted).count();
         if count(VIA_PROPERTY) >= HOPS_MAX {
             return Err(format!("the message has passed through {HOPS_MAX} sinks; check the rules for a cycle"));
@@ -101,7 +105,8 @@ impl MessageTemplate {
             Some(value) if self.is_json => value.render_json(|path, is_text| variables::json(fields, path, is_text)),
             Some(value) => render("value", value, fields)?,
         };
-        let (retain, properties) = (original.retain && !self.sets_retain, self.inherited(&original.properties));
+        let retain = original.retain && !self.sets_retain;
+        let properties = self.inherited(&original.properties);
         let mut message = Message { topic, payload, qos: original.qos, retain, properties };
         for ((field, _, set), template) in FIELDS.into_iter().zip(&self.fields) {
             if let Some(Ok(value)) = template.as_ref().map(|template| render(field, template, fields)) {
@@ -128,7 +133,8 @@ impl MessageTemplate {
         };
         properties.user = original.published_user().iter().filter(|(name, _)| is_kept(name)).cloned().collect();
         if self.value.is_some() {
-            (properties.utf8_payload, properties.content_type) = (false, None);
+            properties.utf8_payload = false;
+            properties.content_type = None;
         }
         properties
     }

@@ -20,8 +20,10 @@ impl TopicGuard {
 
     pub(super) fn check(&self, topic: &str) -> Result<(), String> {
         check_name(topic)?;
-        let (mut levels, mut literals) = (topic.split('/'), self.pattern.split('/'));
-        let (root, literal_root) = (levels.next().unwrap_or_default(), literals.next().unwrap_or_default());
+        let mut levels = topic.split('/');
+        let mut literals = self.pattern.split('/');
+        let root = levels.next().unwrap_or_default();
+        let literal_root = literals.next().unwrap_or_default();
         if RESERVED_ROOTS.contains(&root) {
             return Err(format!("{root} is reserved"));
         }

@@ -122,7 +122,8 @@ impl HttpSinkSettings {
             if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
                 return Err(InvalidResource::new("headers", "a name must consist of letters, digits, -, _ and ."));
             }
-            let (field, name) = (format!("headers.{name}"), name.to_ascii_lowercase());
+            let field = format!("headers.{name}");
+            let name = name.to_ascii_lowercase();
             if name.starts_with("ce-") || RESERVED_HEADERS.contains(&name.as_str()) {
                 return Err(InvalidResource::new(field, "the sink sets this header itself"));
             }

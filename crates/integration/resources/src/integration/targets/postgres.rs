@@ -211,7 +211,8 @@ mod tests {
             ("options=endpoint%3Da", "options=endpoint%3Db", "old", false),
             ("channel_binding=require", "", "old", false),
         ] {
-            let (stored, new) = (sink(stored, "old"), sink(new, ca));
+            let stored = sink(stored, "old");
+            let new = sink(new, ca);
             let withheld = secrets_not_kept(new.as_object().unwrap(), stored.as_object().unwrap());
             assert_eq!(withheld.is_empty(), is_kept, "{stored} {new}");
         }
@@ -221,7 +222,8 @@ mod tests {
     fn the_password_is_not_kept_if_tls_is_turned_off() {
         let [verified, plain] = ["verify-full", "disable"]
             .map(|mode| body("url", json!(format!("postgres://db.invalid/iot?sslmode={mode}"))));
-        let (verified, plain) = (verified.as_object().unwrap(), plain.as_object().unwrap());
+        let verified = verified.as_object().unwrap();
+        let plain = plain.as_object().unwrap();
         assert!(secrets_not_kept(plain, verified).contains(&"password"));
         assert!(secrets_not_kept(verified, plain).is_empty());
     }

@@ -12,7 +12,8 @@ pub(super) fn is_identifier(name: &str) -> bool {
 
 /// Splits at the dots outside double quotes. `bare` validates and converts each part without quotes.
 fn split_names(text: &str, bare: impl Fn(&str) -> Option<Vec<String>>) -> Option<Vec<String>> {
-    let (mut names, mut is_quoted) = (Vec::new(), false);
+    let mut names = Vec::new();
+    let mut is_quoted = false;
     for part in text.split(|character| {
         is_quoted ^= character == '"';
         character == '.' && !is_quoted

@@ -32,7 +32,8 @@ pub(in crate::integration) fn of_statement(rule: &RuleStatement) -> Vec<Resource
         warnings.extend(reasons.filter_map(|(path, operand)| check_comparison(rule, path, operand)));
         return ResourceWarning::distinct(warnings);
     }
-    let (mut outputs, mut renamed) = (BTreeSet::new(), BTreeSet::new());
+    let mut outputs = BTreeSet::new();
+    let mut renamed = BTreeSet::new();
     for (target, expression) in rule.parsed.outputs() {
         let output = first_key(target);
         for path in expression.names() {

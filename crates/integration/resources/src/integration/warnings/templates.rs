@@ -119,8 +119,10 @@ pub(super) fn check_cycle(rule: &CompiledRule, sink_name: &str, sink: &CompiledS
 }
 
 fn sample_record(topic: &str) -> Option<Record> {
-    let (topic, properties) = (topic.to_owned(), MessageProperties::default());
+    let topic = topic.to_owned();
+    let properties = MessageProperties::default();
     let message = Arc::new(Message { topic, payload: b"1".to_vec(), qos: QoS::AtMostOnce, retain: false, properties });
-    let (id, client_id) = (MessageId::new(1, 0, 0), ClientId::new("x").ok()?);
+    let id = MessageId::new(1, 0, 0);
+    let client_id = ClientId::new("x").ok()?;
     Some(Record { id, client_id, username: "x".into(), address: "192.0.2.1".into(), message })
 }

@@ -100,7 +100,8 @@ impl<'a> Parser<'a> {
 
     /// Ends the depth and the names that `parse` adds.
     fn scoped<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
-        let (depth, locals) = (self.depth, self.locals.len());
+        let depth = self.depth;
+        let locals = self.locals.len();
         self.deepen()?;
         let parsed = parse(self);
         self.depth = depth;
@@ -146,7 +147,8 @@ impl<'a> Parser<'a> {
             }
             while let Some(level) = (level_min..OPERATORS.len()).find(|at| OPERATORS[*at].contains(&parser.peek())) {
                 parser.deepen()?;
-                let (operator, right) = (parser.next(), parser.binary(level + 1)?);
+                let operator = parser.next();
+                let right = parser.binary(level + 1)?;
                 left = parser.operation(operator, left, right)?;
             }
             Ok(left)
@@ -264,7 +266,8 @@ impl<'a> Parser<'a> {
                 [self.term()?, if self.accept("catch") { self.term()? } else { Filter::Comma(Vec::new()) }].into(),
             )),
             "reduce" => self.scoped(|parser| {
-                let (source, name) = (parser.term()?, parser.variable()?);
+                let source = parser.term()?;
+                let name = parser.variable()?;
                 let start = parser.expect("(").and_then(|()| parser.until(";"))?;
                 parser.locals.push((name.clone(), 0));
                 Ok(Filter::Reduce(name, [source, start, parser.until(")")?].into()))
@@ -278,7 +281,8 @@ impl<'a> Parser<'a> {
     }
 
     fn conditional(&mut self) -> Parsed {
-        let (condition, then) = (self.until("then")?, self.pipe()?);
+        let condition = self.until("then")?;
+        let then = self.pipe()?;
         let otherwise = if self.accept("elif") {
             self.scoped(Self::conditional)?
         } else if self.accept("else") {

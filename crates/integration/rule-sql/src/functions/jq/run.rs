@@ -120,7 +120,8 @@ impl Runner<'_> {
     /// The outputs before an error still pass through the later stages, because `try` keeps them.
     fn pipe(self, stages: &[Filter], input: &Item, out: &mut Vec<Item>) -> Evaluated<()> {
         self.context.work.spend(stages.len())?;
-        let (mut items, mut result) = (vec![input.clone()], Ok(()));
+        let mut items = vec![input.clone()];
+        let mut result = Ok(());
         for stage in stages {
             match std::mem::take(&mut items).iter().try_for_each(|one| self.run(stage, one, &mut items)) {
                 error @ Err(RuleError::Invalid(_)) => result = error,
@@ -187,7 +188,8 @@ impl Runner<'_> {
             self.context.work.spend_each(choices.len(), FILTER_COST)?;
             let mut values = vec![Value::Null; choices.len()];
             for (value, choice) in values.iter_mut().zip(&choices).rev() {
-                (*value, combination) = (choice[combination % choice.len()].clone(), combination / choice.len());
+                *value = choice[combination % choice.len()].clone();
+                combination = combination / choice.len();
                 self.context.work.read(value)?;
             }
             self.context.work.read(&input.value)?;

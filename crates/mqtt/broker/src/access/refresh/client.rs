@@ -176,7 +176,8 @@ impl ClientRefresher {
             if session.identity != bytes {
                 let step = InboxMaintenance::SetIdentity(client.id.clone(), client.epoch, bytes.clone());
                 inboxes.propose_maintenance(&client.id, step).await.ok()?;
-                (session.identity, has_written) = (bytes.clone(), true);
+                session.identity = bytes.clone();
+                has_written = true;
             }
             let suspended = inboxes.suspended_filters(&client.id).await.ok()?;
             match self.access.required_changes(&session, &suspended, self.access.filter_at_delivery).pop() {

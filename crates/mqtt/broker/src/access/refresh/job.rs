@@ -55,7 +55,8 @@ impl Job {
     }
 
     fn local_clients(&self) -> Vec<Client> {
-        let (access, selector) = (&self.refresher.access, &self.request.selector);
+        let access = &self.refresher.access;
+        let selector = &self.request.selector;
         let connections = match &selector.client_id {
             Some(client_id) => access.registry.connection_of(client_id).into_iter().collect(),
             None => access.registry.connections(),
@@ -93,7 +94,8 @@ impl Job {
     }
 
     fn offline_clients(&self, sessions: &[SessionView], done: &BTreeSet<ClientId>) -> Vec<Client> {
-        let (access, RefreshRequest { selector, nodes, .. }) = (&self.refresher.access, &self.request);
+        let access = &self.refresher.access;
+        let RefreshRequest { selector, nodes, .. } = &self.request;
         let client = |SessionView { client_id, epoch, username, identity, node, .. }: &SessionView| {
             let responsible = if nodes.contains(node) { Some(*node) } else { nodes.first().copied() };
             // A connection that is not in `done` has logged in after the refresh began.

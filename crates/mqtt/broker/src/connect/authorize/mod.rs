@@ -201,7 +201,8 @@ impl ConnectAuthorizer {
     /// still accepted, because bridges of other brokers set a `$SYS` will by default.
     pub(super) fn drop_reserved_will(&self, request: &mut ConnectRequest, peer: SocketAddr) {
         if let Some(will) = request.will.take_if(|will| is_reserved(&will.message.topic)) {
-            let (client_id, username) = (Some(request.client_id.as_str()), request.username.as_deref());
+            let client_id = Some(request.client_id.as_str());
+            let username = request.username.as_deref();
             let denial = reserved_topic(RefusedAction::Will, "will_ignored", &will.message.topic);
             let client = DeniedClient { address: peer.to_string(), client_id, username };
             self.refusals.record(client, denial.with_consequence("the will was ignored"));

@@ -72,7 +72,8 @@ impl GroupMaintainer {
     }
 
     pub(crate) async fn run(&self) {
-        let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut busy = BTreeSet::new();
+        let mut running = FuturesUnordered::new();
         let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while self.inboxes.log.is_some() {

@@ -95,7 +95,8 @@ impl GroupMaintainer {
         let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
         let inboxes = link.log.groups().into_iter().map(Destination::Inboxes);
         let unserved = UnservedGroup { group: filter.clone(), tried: inboxes.collect(), client_hash: 0 };
-        let (mut below, mut dropped) = (None, Vec::new());
+        let mut below = None;
+        let mut dropped = Vec::new();
         for item in page.items {
             if item.expires_in_ms == Some(0) {
                 dropped.push(LossReason::Expired);
@@ -123,7 +124,8 @@ impl GroupMaintainer {
 
 /// Returns false only if every inbox group confirms that the shared subscription has no member.
 async fn may_have_members(link: &GroupLink, filter: &Arc<str>) -> bool {
-    let (query, groups) = (Query::HasMembers(filter.clone()), link.log.groups());
+    let query = Query::HasMembers(filter.clone());
+    let groups = link.log.groups();
     // Every maintenance pass repeats this check during a suspension, so try the local replicas first.
     if groups.iter().any(|group| link.log.query_local(*group, &query) == Some(InboxQueryResponse::HasMembers(true))) {
         return true;

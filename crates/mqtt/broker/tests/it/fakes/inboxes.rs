@@ -44,7 +44,8 @@ impl FakeInboxes {
     }
 
     fn apply(&self, log: &mut Log, step: Step) -> Outcome {
-        let (index, command) = (LogIndex(log.entries.len() as u64 + 1), Command { now: NOW, steps: vec![step] });
+        let index = LogIndex(log.entries.len() as u64 + 1);
+        let command = Command { now: NOW, steps: vec![step] };
         let outcome = log.state.apply(index, &command).remove(0);
         log.entries.push(command);
         for (loss, count) in log.state.take_losses() {
@@ -84,7 +85,8 @@ impl InboxLog for FakeInboxes {
     fn propose(&self, _: InboxGroup, incarnation: Incarnation, operation: Operation) -> PendingOutcome {
         let mut log = self.log.lock().unwrap();
         log.batches += 1;
-        let (owner, number) = (Owner { node: NODE, incarnation }, OperationNumber(log.batches));
+        let owner = Owner { node: NODE, incarnation };
+        let number = OperationNumber(log.batches);
         let outcome = self.apply(&mut log, Step::Batch(Batch { owner, number, operations: vec![operation] }));
         let mut held = self.held.subscribe();
         Box::pin(async move { held.wait_for(|held| !held).await.map(|_| outcome).map_err(|_| InboxError::NotServing) })

@@ -214,7 +214,8 @@ impl PresenceStore for FakeStore {
         if let Some(answer) = self.status.lock().unwrap().clone() {
             return answer;
         }
-        let (elsewhere, asked) = (self.elsewhere.lock().unwrap(), self.asked.lock().unwrap());
+        let elsewhere = self.elsewhere.lock().unwrap();
+        let asked = self.asked.lock().unwrap();
         // The claim of place n was given epoch n + 1.
         let last = asked.iter().rposition(|details| details.client_id == client_id);
         let here = last.map(|place| Epoch(u64::try_from(place).unwrap() + 1));

@@ -32,7 +32,8 @@ fn granted(is_new: bool) -> SubscribeResult {
 #[tokio::test]
 async fn each_added_and_removed_route_is_announced_once() {
     let (world, board) = with_board(BrokerConfig::default());
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     world.subscribe(&a, "x/+");
     world.subscribe(&a, "x/+");
     world.subscribe(&b, "x/+");

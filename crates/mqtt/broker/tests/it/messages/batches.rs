@@ -22,7 +22,8 @@ impl Wake for WakeUps {
 #[tokio::test]
 async fn a_batch_charges_its_publishes_and_deliveries_with_one_call() {
     let world = World::default();
-    let (reader, writer) = (world.connect("r").await, world.connect("w").await);
+    let reader = world.connect("r").await;
+    let writer = world.connect("w").await;
     world.subscribe(&reader, "t");
     world.admission.quota.set(1000).unwrap();
     let charged = || (world.admission.charges.load(SeqCst), world.admission.charged.load(SeqCst));
@@ -53,8 +54,11 @@ async fn a_batch_that_reaches_the_limit_admits_exactly_the_quota() {
 
 /// Returns how many wake-ups a batch of three messages causes before its end, and in all.
 async fn wake_ups_of_a_batch(subscribers: usize) -> (usize, usize) {
-    let (world, wake_ups, mut readers) = (World::default(), Arc::new(WakeUps::default()), Vec::new());
-    let (writer, waker) = (world.connect("w").await, Waker::from(wake_ups.clone()));
+    let world = World::default();
+    let wake_ups = Arc::new(WakeUps::default());
+    let mut readers = Vec::new();
+    let writer = world.connect("w").await;
+    let waker = Waker::from(wake_ups.clone());
     for number in 0..subscribers {
         let reader = world.connect(&format!("r{number}")).await;
         world.subscribe(&reader, "+");
@@ -96,7 +100,8 @@ async fn a_lease_check_does_not_outlast_its_batch() {
 #[tokio::test]
 async fn a_change_in_the_middle_of_a_batch_applies_to_its_next_message() {
     let world = World::default();
-    let (reader, writer) = (world.connect("r").await, world.connect("w").await);
+    let reader = world.connect("r").await;
+    let writer = world.connect("w").await;
     let publish = || world.publish(writer.connection(), &message("t"));
     world.broker.delivery.in_batch(|_| {
         assert_eq!(publish(), PublishOutcome::Accepted { matched: false });

@@ -46,7 +46,8 @@ async fn the_policies_are_evaluated_once_until_they_change() {
 #[tokio::test]
 async fn a_permission_covers_only_its_qos_and_retain_flag() {
     let world = with_policy(|_, request| request.qos == QoS::AtLeastOnce && !request.retain);
-    let (client, allowed) = (world.connect("a").await, message_at("t", QoS::AtLeastOnce));
+    let client = world.connect("a").await;
+    let allowed = message_at("t", QoS::AtLeastOnce);
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
         for retain in [false, true] {
             let other = Arc::new(Message { qos, retain, ..Message::clone(&allowed) });
@@ -75,10 +76,13 @@ async fn a_refreshed_login_applies_to_the_next_message() {
         account.refreshed().is_none_or(|new| new.own_rules.is_some() && request.payload_bytes <= PAYLOAD_BYTES_MAX)
     });
     let (username, password, certificate, rejection) = Default::default();
-    let (client_id, source, user_properties) = ("a", peer().ip(), &[]);
+    let client_id = "a";
+    let source = peer().ip();
+    let user_properties = &[];
     let presented =
         PresentedCredentials { client_id, username, password, source, certificate, user_properties, rejection };
-    let (login, plain) = (Arc::new(SavedLogin::new("http", &presented, None)), Account::new("user0", Role::Client));
+    let login = Arc::new(SavedLogin::new("http", &presented, None));
+    let plain = Account::new("user0", Role::Client);
     world.admission.account.set(Arc::new(Account { login: Some(login.clone()), ..plain.clone() })).unwrap();
     let client = world.connect(client_id).await;
     let small_and_large = || [0, PAYLOAD_BYTES_MAX + 1].map(|bytes| is_allowed(&world, &client, &of_size(bytes)));
@@ -92,7 +96,8 @@ async fn a_refreshed_login_applies_to_the_next_message() {
 #[tokio::test]
 async fn a_permission_passes_to_no_other_connection_broker_or_address() {
     let world = with_policy(|_, request| request.client_id == Some("a") && request.source == peer().ip());
-    let (client, neighbour) = (world.connect("a").await, with_policy(|_, _| false));
+    let client = world.connect("a").await;
+    let neighbour = with_policy(|_, _| false);
     assert!(is_allowed(&world, &client, &message("t")));
     assert!(!is_allowed(&world, &world.connect("b").await, &message("t")));
     assert!(!is_allowed(&neighbour, &neighbour.connect("a").await, &message("t")));

@@ -213,8 +213,9 @@ async fn event_dispatch_waits_for_a_briefly_stalled_subscriber() {
 #[tokio::test]
 async fn a_subscriber_that_missed_events_gets_a_gap_notice_once_its_queue_has_space() {
     let world = World::new(BrokerConfig { client_queue_messages: 10, ..BrokerConfig::default() });
-    let (slow, quick, other) =
-        (world.connect("slow").await, world.connect("quick").await, world.connect("other").await);
+    let slow = world.connect("slow").await;
+    let quick = world.connect("quick").await;
+    let other = world.connect("other").await;
     for watcher in [&slow, &quick] {
         world.subscribe(watcher, "$events/#");
         deliveries(watcher.connection());
@@ -238,7 +239,8 @@ async fn a_subscriber_that_missed_events_gets_a_gap_notice_once_its_queue_has_sp
 #[tokio::test]
 async fn a_feed_gap_is_reported_to_notice_subscribers_except_shared_groups() {
     let world = World::default();
-    let (watcher, member) = (world.connect("watcher").await, world.connect("member").await);
+    let watcher = world.connect("watcher").await;
+    let member = world.connect("member").await;
     world.subscribe(&watcher, "$events/gap");
     world.subscribe(&member, "$share/g/$events/#");
     let to = FeedPosition { index: LogIndex(70_000), ordinal: 2 };

@@ -31,7 +31,8 @@ fn node(log: &Arc<FakeInboxes>) -> World {
 }
 
 async fn publish(world: &World, from: &HeldClaim, dup: bool) -> PublishOutcome {
-    let (mut message, packet_id) = (message_at("t", QoS::ExactlyOnce), NonZeroU16::MIN);
+    let mut message = message_at("t", QoS::ExactlyOnce);
+    let packet_id = NonZeroU16::MIN;
     let packet = Publish {
         message: message.clone(),
         packet_id: Some(packet_id),
@@ -58,7 +59,8 @@ fn records(log: &FakeInboxes) -> u64 {
 async fn a_very_large_qos_2_message_that_is_resent_to_another_node_is_exported_once() {
     let log = Arc::new(FakeInboxes::default());
     log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetPolicy(QueuePolicy::DropNewest)).await.unwrap();
-    let (failing, other) = (node(&log), node(&log));
+    let failing = node(&log);
+    let other = node(&log);
     // The first node stores the record, but never the packet id.
     let (_unanswered, answer) = oneshot::channel();
     let first = failing.connect_for("a", false, 60).await;

@@ -64,7 +64,8 @@ async fn retained_and_system_messages_are_filtered_and_point_to_point_messages_a
     forbid(&world, "$SYS/broker/bytes/received");
     world.subscribe_for_retained(&reader, None, "$SYS/broker/bytes/+");
     assert_eq!(next_topic(&reader).await, "$SYS/broker/bytes/sent");
-    let (connection, direct) = (reader.connection(), message("forbidden/p2p/r"));
+    let connection = reader.connection();
+    let direct = message("forbidden/p2p/r");
     assert!(
         world.broker.point_to_point.deliver_locally(connection.client_id(), connection.epoch(), &direct, None).await
     );
@@ -76,7 +77,8 @@ async fn a_shared_message_that_its_member_may_no_longer_read_goes_to_another_mem
     let world = World::new(filtering());
     *world.peers.homes.lock().unwrap() = vec![(Destination::Local, true)];
     let _tasks = JoinSet::from_iter([world.broker.shared.clone().dispatch_orphans()]);
-    let (first, second) = (world.connect("first").await, world.connect("second").await);
+    let first = world.connect("first").await;
+    let second = world.connect("second").await;
     world.subscribe_at(&first, "$share/g/t", QoS::AtLeastOnce);
     world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     forbid(&world, "t");

@@ -20,7 +20,8 @@ struct Fleet {
 }
 
 async fn fleet() -> Fleet {
-    let (board, scale_out) = (Arc::new(FakeBoard::default()), Arc::new(ScaleOut::default()));
+    let board = Arc::new(FakeBoard::default());
+    let scale_out = Arc::new(ScaleOut::default());
     scale_out.set_pattern_routes(true);
     let world =
         World::with(Extensions { routes: Some(board.clone()), scale_out: scale_out.clone(), ..Extensions::default() });
@@ -42,7 +43,8 @@ async fn device(world: &World, id: &str) -> HeldClaim {
 #[tokio::test]
 async fn a_folded_subscription_receives_only_its_own_topic_and_releases_its_pattern() {
     let Fleet { world, board, unfolded, .. } = fleet().await;
-    let (a, b) = (device(&world, "a").await, device(&world, "b").await);
+    let a = device(&world, "a").await;
+    let b = device(&world, "b").await;
     world.broker.delivery.deliver_local(message("d/a"));
     assert_eq!([topics(a.connection()).len(), topics(b.connection()).len()], [1, 0]);
     world.broker.subscriber.unsubscribe(a.connection(), &["d/a".to_owned()], &[]).unwrap();

@@ -27,7 +27,8 @@ struct Node {
 impl Node {
     /// Claims name this session.
     fn new(session: Option<Epoch>) -> Self {
-        let (log, board) = (Arc::new(FakeInboxes::default()), Arc::new(FakeBoard::default()));
+        let log = Arc::new(FakeInboxes::default());
+        let board = Arc::new(FakeBoard::default());
         let world = World::with(Extensions {
             inboxes: Some(log.clone()),
             routes: Some(board.clone()),

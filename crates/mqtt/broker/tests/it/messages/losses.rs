@@ -38,7 +38,8 @@ async fn an_mqtt_3_message_that_cannot_be_retained_is_still_delivered() {
 #[tokio::test]
 async fn a_denied_publish_is_lost_only_if_it_is_acknowledged_and_has_a_persistent_recipient() {
     let (world, _tasks) = node_with(BrokerConfig::default(), &Arc::new(FakeInboxes::default())).await;
-    let (old, new) = (mqtt_3_client(&world).await, world.connect("new").await);
+    let old = mqtt_3_client(&world).await;
+    let new = world.connect("new").await;
     let publish = |from: &HeldClaim, qos| world.publish(from.connection(), &message_at("forbidden/t", qos));
     publish(&old, QoS::AtLeastOnce);
     publish(&old, QoS::AtMostOnce);

@@ -32,7 +32,9 @@ use std::{num::NonZeroU32, sync::atomic::Ordering};
 #[tokio::test]
 async fn a_message_reaches_each_matching_session_once_and_every_other_node() {
     let world = World::default();
-    let (a, b, c) = (world.connect("a").await, world.connect("b").await, world.connect("c").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
+    let c = world.connect("c").await;
     world.subscribe(&a, "t/+");
     world.subscribe(&a, "t/#");
     world.subscribe(&b, "t/1");
@@ -74,7 +76,8 @@ async fn subscription_identifiers_of_all_matching_filters_come_with_the_one_mess
 #[tokio::test]
 async fn no_local_suppresses_only_the_clients_own_messages() {
     let world = World::default();
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     let quiet = RequestedSubscription { no_local: true, ..requested("t") };
     world.broker.subscriber.subscribe(a.connection(), None, &[], &[(quiet, None)]);
     let own = world.publish(a.connection(), &message("t"));
@@ -115,7 +118,8 @@ async fn only_the_broker_publishes_under_its_own_topics() {
 #[tokio::test]
 async fn publishes_and_deliveries_are_charged_and_stop_over_quota() {
     let world = World::default();
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     world.subscribe(&a, "t");
     world.subscribe(&b, "t");
     world.publish(a.connection(), &message("t"));

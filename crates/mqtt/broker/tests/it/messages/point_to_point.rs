@@ -13,7 +13,8 @@ use std::{sync::Arc, time::Duration};
 #[tokio::test]
 async fn a_p2p_message_reaches_the_local_client_and_ordinary_subscribers() {
     let world = World::default();
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     let c = world.connect("c").await;
     world.subscribe(&c, "first/#");
     let to_a = message("first/p2p/a");
@@ -86,7 +87,8 @@ async fn a_p2p_message_reaches_a_remote_client_but_not_an_offline_one() {
 #[tokio::test(start_paused = true)]
 async fn one_node_sends_a_p2p_will_and_retries_it_during_an_election() {
     let world = World::default();
-    let (lock, will) = (world.connect("lock").await, message_at("x/p2p/lock", QoS::AtLeastOnce));
+    let lock = world.connect("lock").await;
+    let will = message_at("x/p2p/lock", QoS::AtLeastOnce);
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NotReady));
     for is_leader in [false, true] {
         world.broker.wills.deliver_due(&id("door"), &will, is_leader);

@@ -11,7 +11,8 @@ const FIRST_ID: u64 = 1 << 63;
 
 /// Returns true if a full queue has rejected the message.
 fn forward(world: &World, number: u64) -> bool {
-    let (publisher, client_hash) = (Some(id(SINK)), !hash_of_client(SINK) | 1);
+    let publisher = Some(id(SINK));
+    let client_hash = !hash_of_client(SINK) | 1;
     let part = NodeDelivery { id: FIRST_ID + number, publisher, client_hash, ..NodeDelivery::all_subscribers() };
     world.broker.delivery.deliver_part(message_at("t", QoS::ExactlyOnce), &part).rejected
 }
@@ -54,7 +55,8 @@ async fn a_retry_reaches_only_the_queue_that_rejected_the_message() {
 #[tokio::test]
 async fn a_busy_client_gets_a_point_to_point_message_once() {
     let world = World::default();
-    let (client, message) = (world.connect("car").await, message_at("a/p2p/car", QoS::AtMostOnce));
+    let client = world.connect("car").await;
+    let message = message_at("a/p2p/car", QoS::AtMostOnce);
     for number in [FIRST_ID].into_iter().chain(0..100).chain([FIRST_ID]) {
         assert!(
             world

@@ -46,7 +46,8 @@ fn retained(topic: &str, qos: QoS) -> Arc<Message> {
 #[tokio::test]
 async fn a_connection_sees_whether_queued_messages_wait_behind_retained_ones() {
     let world = World::default();
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     let known = || (a.connection().has_pending_messages(), a.connection().has_held_back_messages());
     world.subscribe(&a, "t");
     assert_eq!(known(), (false, false));
@@ -66,10 +67,12 @@ async fn subscribers_share_one_copy_of_a_large_retained_message() {
     let mut image = retained("firmware", QoS::AtLeastOnce);
     Arc::make_mut(&mut image).payload = vec![7; 100_000];
     store.kept.lock().unwrap().push(image);
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     world.subscribe_for_retained(&a, None, "firmware");
     world.subscribe_for_retained(&b, None, "firmware");
-    let (first, second) = (arrived(a.connection(), 1).await, arrived(b.connection(), 1).await);
+    let first = arrived(a.connection(), 1).await;
+    let second = arrived(b.connection(), 1).await;
     assert!(Arc::ptr_eq(&first[0].message, &second[0].message));
     assert_eq!(world.broker.delivery.memory.used() / 100_000, 1);
 }
@@ -95,7 +98,8 @@ async fn a_subscription_reads_only_the_partitions_that_may_have_a_match() {
         store.kept.lock().unwrap().push(retained(topic, QoS::AtMostOnce));
     }
     *store.candidates.lock().unwrap() = Some(vec![PartitionId(1), PartitionId(3)]);
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     world.subscribe_for_retained(&a, None, "a/#");
     world.publish(b.connection(), &message("a/live"));
     let got = arrived(a.connection(), 4).await;
@@ -149,7 +153,8 @@ async fn a_retained_message_is_stored_before_delivery() {
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
-    let (soon, sure) = (retained("t", QoS::AtMostOnce), retained("t", QoS::AtLeastOnce));
+    let soon = retained("t", QoS::AtMostOnce);
+    let sure = retained("t", QoS::AtLeastOnce);
     let (_commit, late) = tokio::sync::oneshot::channel();
     *store.kept_late.lock().unwrap() = Some(late);
     assert!(matches!(world.broker.publisher.publish(a.connection(), &sure, None), PublishProgress::Preparing(_)));

@@ -47,7 +47,8 @@ fn small() -> World {
 #[tokio::test]
 async fn a_shared_group_assigned_to_another_node_is_not_served_locally() {
     let world = World::default();
-    let (member, plain) = (world.connect("member").await, world.connect("plain").await);
+    let member = world.connect("member").await;
+    let plain = world.connect("plain").await;
     world.subscribe(&member, GROUP);
     world.subscribe(&member, "$share/h/s");
     world.subscribe(&plain, "s");
@@ -66,7 +67,8 @@ async fn a_shared_group_assigned_to_another_node_is_not_served_locally() {
 #[tokio::test]
 async fn unserved_shared_groups_are_reported_to_the_forwarding_peer() {
     let world = World::default();
-    let (member, plain) = (world.connect("member").await, world.connect("plain").await);
+    let member = world.connect("member").await;
+    let plain = world.connect("plain").await;
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
     let both = NodeDelivery { groups: named(&[GROUP, "$share/gone/s"]), ..NodeDelivery::none() };
@@ -110,7 +112,8 @@ async fn shared_delivery_tries_a_limited_number_of_nodes() {
 #[tokio::test]
 async fn an_unserved_shared_message_returns_to_its_origin_node() {
     let world = World::default();
-    let (from, member) = (world.connect("publisher").await, world.connect("member").await);
+    let from = world.connect("publisher").await;
+    let member = world.connect("member").await;
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
     let local = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::all_subscribers() };
@@ -167,7 +170,8 @@ async fn messages_of_the_last_local_member_move_to_other_nodes() {
 #[tokio::test]
 async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers() {
     let world = World::default();
-    let (member, plain) = (world.connect("member").await, world.connect("plain").await);
+    let member = world.connect("member").await;
+    let plain = world.connect("plain").await;
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
     world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message("s"), false);
@@ -239,7 +243,8 @@ async fn the_hash_strategy_uses_one_fallback_for_a_full_member() {
     let config =
         BrokerConfig { shared_strategy: Strategy::HashOfClient, client_queue_messages: 1, ..BrokerConfig::default() };
     let world = World::new(config);
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     for member in [&a, &b] {
         world.subscribe_at(member, GROUP, QoS::AtLeastOnce);
     }
@@ -268,7 +273,8 @@ fn the_lag_of_shared_group_members_is_reported() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let world = World::default();
-            let (a, b) = (world.connect("a").await, world.connect("b").await);
+            let a = world.connect("a").await;
+            let b = world.connect("b").await;
             for member in [&a, &b] {
                 world.subscribe_at(member, GROUP, QoS::AtLeastOnce);
             }

@@ -63,7 +63,8 @@ fn take(consumer: &HeldClaim, count: usize) {
 async fn backpressure_starts_at_half_a_queue_and_ends_when_the_consumer_reads() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
-    let (mut first, mut second) = (slowed(&world, &publisher), slowed(&world, &publisher));
+    let mut first = slowed(&world, &publisher);
+    let mut second = slowed(&world, &publisher);
     take(&consumer, 1);
     assert!(poll(&mut first).is_pending(), "five of eight wait");
     take(&consumer, 1);
@@ -91,7 +92,9 @@ async fn a_slow_consumer_repeatedly_delays_publishers_up_to_the_timeout() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     for _ in 0..2 {
-        let (mut first, second, begun) = (slowed(&world, &publisher), slowed(&world, &publisher), Instant::now());
+        let mut first = slowed(&world, &publisher);
+        let second = slowed(&world, &publisher);
+        let begun = Instant::now();
         let early = tokio::time::timeout(BOUND / 5, &mut first).await;
         assert!(early.is_err());
         take(&consumer, 1);
@@ -120,7 +123,8 @@ async fn a_stalled_consumer_causes_no_more_backpressure_until_it_drains() {
 async fn a_timeout_without_progress_marks_the_consumer_as_stalled() {
     let (world, _consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
-    let (first, begun) = (slowed(&world, &publisher), Instant::now());
+    let first = slowed(&world, &publisher);
+    let begun = Instant::now();
     world.lease.pass(10);
     assert_eq!(first.await, ACCEPTED);
     assert!(begun.elapsed() >= BOUND);
@@ -158,7 +162,8 @@ async fn qos_0_neither_receives_nor_causes_backpressure() {
 async fn a_p2p_message_to_a_congested_client_is_acknowledged_late() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
-    let (online, epoch) = (true, Some(consumer.connection().epoch()));
+    let online = true;
+    let epoch = Some(consumer.connection().epoch());
     let status = OnlineStatus { online, partition: PartitionId(0), index: LogIndex(1), epoch, node: None };
     *world.store.status.lock().unwrap() = Some(Ok(status));
     let to_one = message_at("a/p2p/consumer", QoS::AtLeastOnce);
@@ -263,7 +268,8 @@ async fn a_source_cannot_continue_while_another_node_may_reject_its_message() {
 
 #[tokio::test]
 async fn a_source_must_repeat_its_pending_messages_after_its_node_has_lost_the_lease() {
-    let (world, source) = (World::new(BrokerConfig::default()), source());
+    let world = World::new(BrokerConfig::default());
+    let source = source();
     let send = || world.broker.publisher.publish_from_source(&source, &message_at("t", QoS::AtLeastOnce), None);
     let (acknowledge, acknowledged) = tokio::sync::oneshot::channel();
     *world.peers.answer.lock().unwrap() = Some(acknowledged);
@@ -299,8 +305,11 @@ async fn a_source_runs_ahead_of_a_default_queue_within_its_bytes_and_the_memory(
         (BrokerConfig { client_queue_bytes: 130_000, ..elastic() }, 1001..2001, true),
         (BrokerConfig { queue_memory_bytes: 500_000, ..elastic() }, 1001..2400, true),
     ] {
-        let (world, source, message) = (World::new(config), source(), message_at("t", QoS::AtLeastOnce));
-        let (consumer, publisher) = (world.connect("consumer").await, world.connect("publisher").await);
+        let world = World::new(config);
+        let source = source();
+        let message = message_at("t", QoS::AtLeastOnce);
+        let consumer = world.connect("consumer").await;
+        let publisher = world.connect("publisher").await;
         world.subscribe_at(&consumer, "t", QoS::AtLeastOnce);
         for _ in 0..3000 {
             drop(world.broker.publisher.publish_from_source(&source, &message, None));

@@ -36,7 +36,8 @@ async fn a_denied_subscription_resumes_when_it_is_allowed_again() {
 async fn a_shared_backlog_is_kept_while_the_only_member_is_suspended() {
     let log = Arc::new(FakeInboxes::default());
     let (world, _tasks) = node_with(BrokerConfig::default(), &log).await;
-    let (first, second) = (world.connect_for("first", false, 60).await, world.connect_for("second", false, 60).await);
+    let first = world.connect_for("first", false, 60).await;
+    let second = world.connect_for("second", false, 60).await;
     subscribe_in_inbox(&world, &first, "$share/g/t").await;
     publish(&log, Recipients { shared: vec!["$share/g/t".into()], ..Recipients::default() }).await;
     subscribe_in_inbox(&world, &second, "$share/g/t").await;

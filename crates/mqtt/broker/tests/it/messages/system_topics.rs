@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 #[tokio::test]
 async fn a_subscriber_gets_the_values_at_once_and_then_again_and_others_get_nothing() {
     let (world, _tasks) = node_with_sessions().await;
-    let (a, b) = (world.connect("a").await, world.connect("b").await);
+    let a = world.connect("a").await;
+    let b = world.connect("b").await;
     world.connect_for("away", false, 100).await.release(DisconnectReason::Normal);
     world.subscribe(&b, "#");
     world.broker.publisher.publish(b.connection(), &message("t"), None);

@@ -85,7 +85,8 @@ fn v1(line: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
     let text =
         line.strip_suffix(b"\r\n").and_then(|line| std::str::from_utf8(line).ok()).ok_or(HeaderError::Malformed)?;
     let mut words = text.split(' ');
-    let (_, family) = (words.next(), words.next());
+    let _ = words.next();
+    let family = words.next();
     if family == Some("UNKNOWN") {
         return Ok(None); // the rest of the line must be ignored
     }

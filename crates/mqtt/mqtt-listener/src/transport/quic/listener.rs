@@ -70,7 +70,8 @@ impl QuicListener {
                 replaced.stop_receiving();
                 endpoint.close(VarInt::default(), &[]);
             }
-            let (config, server) = (self.endpoint_config.clone(), Some(self.server_config.clone()));
+            let config = self.endpoint_config.clone();
+            let server = Some(self.server_config.clone());
             let endpoint = Endpoint::new_with_abstract_socket(config, server, socket.clone(), Arc::new(TokioRuntime))?;
             self.term = Some((endpoint, socket));
         }

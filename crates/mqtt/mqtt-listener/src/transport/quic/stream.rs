@@ -62,7 +62,8 @@ impl QuicStream {
     }
 
     async fn run(mut self, ctx: IoContext) {
-        let (mut is_reading, mut address_checks) = (true, interval(IDLE_CHECK_INTERVAL));
+        let mut is_reading = true;
+        let mut address_checks = interval(IDLE_CHECK_INTERVAL);
         address_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut idle_check = super::idle::IdleCheck::default();
         poll_fn(|cx| {

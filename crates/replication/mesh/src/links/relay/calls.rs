@@ -127,7 +127,8 @@ fn open_envelope(request: Request) -> Option<(NodeId, Request)> {
     if let Some(Kind::Relay | Kind::Relayed | Kind::Reach) = Kind::from_number(relayed.kind) {
         return None;
     }
-    let (kind, lane) = (relayed.kind, relayed.lane);
+    let kind = relayed.kind;
+    let lane = relayed.lane;
     let inner = Request { kind, group, lane, deadline_ms, payload, relayed: None, traceparent, one_way: false };
     Some((NodeId(relayed.node), inner))
 }

@@ -139,7 +139,8 @@ pub(crate) async fn run(links: Arc<Links>) {
     let mut answers = FuturesUnordered::new();
     let mut tick = interval(REACHABILITY_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut is_outdated, mut is_needed) = (true, false);
+    let mut is_outdated = true;
+    let mut is_needed = false;
     loop {
         // An update looks at every peer, so one after every report would cost the square of the cluster's size.
         if std::mem::replace(&mut is_outdated, true) {
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn only_a_new_report_or_a_recovered_peer_causes_an_update() {
-        let (mut selector, peers) = (RelaySelector::default(), nodes(&[2]));
+        let mut selector = RelaySelector::default();
+        let peers = nodes(&[2]);
         let report = |ids: &[u64]| Ok(Bytes::from(ReachReply { nodes: ids.to_vec() }.encode_to_vec()));
         selector.states.update(&peers, &peers, Instant::now());
         assert_eq!([&[3][..], &[3], &[3, 4]].map(|ids| selector.record_report(PEER, report(ids))), [true, false, true]);
@@ -227,9 +229,11 @@ mod tests {
 
     #[test]
     fn switching_to_and_from_a_relay_has_hysteresis() {
-        let (peers, mut states) = (nodes(&[2, 3]), LinkStates::default());
+        let peers = nodes(&[2, 3]);
+        let mut states = LinkStates::default();
         let begin = Instant::now();
-        let (none, over) = (BTreeMap::new(), BTreeMap::from([(PEER, NodeId(3))]));
+        let none = BTreeMap::new();
+        let over = BTreeMap::from([(PEER, NodeId(3))]);
         states.update(&peers, &peers, begin);
         assert_eq!(states.peers_needing_relay(&none, begin + 2 * RELAY_FAILOVER_DELAY), nodes(&[]));
         let down = begin + RELAY_FAILBACK_DELAY;

@@ -59,7 +59,8 @@ impl Sweep {
     async fn advance(&mut self, messages: &MessageStore) -> io::Result<()> {
         let applied = messages.replica.position().index;
         if self.recheck_from.is_none() && self.recheck_applied_index != applied {
-            (self.recheck_from, self.recheck_applied_index) = (Some(0), applied);
+            self.recheck_from = Some(0);
+            self.recheck_applied_index = applied;
         }
         if let Some(from) = self.recheck_from {
             self.recheck_from = sweep_batch(messages, from).await?.filter(|next| *next < self.first_unchecked);
@@ -76,7 +77,8 @@ impl Sweep {
 /// batch, or `None` at the end.
 async fn sweep_batch(messages: &MessageStore, from: u64) -> io::Result<Option<u64>> {
     let Some((next, sparse)) = release_from(messages, from) else { return Ok(None) };
-    let (mut excerpts, mut bytes) = (Vec::new(), 0);
+    let mut excerpts = Vec::new();
+    let mut bytes = 0;
     for (index, stored) in sparse {
         let excerpt = messages.read(LogIndex(index)).await?.encode().map_err(io::Error::other)?;
         if excerpt.len() as u64 + EXCERPT_OVERHEAD_BYTES < stored {
@@ -103,7 +105,8 @@ fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u6
     // installed.
     archived.retain(|(index, _)| *index <= applied.index().0);
     let next = archived.last()?.0 + 1;
-    let (mut unneeded, mut sparse) = (Vec::new(), Vec::new());
+    let mut unneeded = Vec::new();
+    let mut sparse = Vec::new();
     for (index, stored) in archived {
         let is_sparse = |needed: u64| 3 * (needed + EXCERPT_OVERHEAD_BYTES) < 2 * stored;
         match applied.state.needed_bytes(LogIndex(index)) {

@@ -82,7 +82,8 @@ impl PeerLinks for Links {
         request: Bytes,
         _: Duration,
     ) -> Result<Bytes, CallError> {
-        let (node, kind) = (self.node(to)?, Kind::try_from(kind.cast_signed()).unwrap());
+        let node = self.node(to)?;
+        let kind = Kind::try_from(kind.cast_signed()).unwrap();
         if kind != Kind::InboxPull {
             return node.group.handle.receive(kind, &request, || panic!("diverged")).await.map_err(CallError::Refused);
         }
@@ -169,7 +170,8 @@ fn message(n: u8, bytes: usize) -> Arc<Message> {
 }
 
 fn send(client: &str, n: u8) -> Operation {
-    let (message, qos) = (message(n, PAYLOAD_BYTES), QoS::AtLeastOnce);
+    let message = message(n, PAYLOAD_BYTES);
+    let qos = QoS::AtLeastOnce;
     let direct = DirectMessage { message, qos, retain: false, subscription_ids: Vec::new(), shared: None, id: 0 };
     Operation::Send(ClientId::new(client).unwrap(), Epoch(1), direct)
 }
@@ -185,7 +187,8 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn purged_entries_shrink_to_their_needed_messages_and_go_with_the_last() {
-    let (links, folder) = (Arc::new(Links::default()), tempfile::tempdir().unwrap());
+    let links = Arc::new(Links::default());
+    let folder = tempfile::tempdir().unwrap();
     let node = links.start(1, folder.path()).await;
     let places = node.fill().await;
     node.delete("gone").await;
@@ -206,7 +209,8 @@ async fn purged_entries_shrink_to_their_needed_messages_and_go_with_the_last() {
 
 #[tokio::test]
 async fn a_new_replica_has_the_messages_of_its_snapshot_on_disk_and_pulls_none_twice() {
-    let (links, folder) = (Arc::new(Links::default()), tempfile::tempdir().unwrap());
+    let links = Arc::new(Links::default());
+    let folder = tempfile::tempdir().unwrap();
     let first = links.start(1, folder.path()).await;
     let places = first.fill().await;
     // The snapshot still names this client's messages.

@@ -124,7 +124,8 @@ impl MessageStore {
             return Err(io::Error::other(format!("this replica has not applied log entry {} yet", pull.snapshot)));
         }
         let begun = Instant::now();
-        let (mut excerpts, mut bytes) = (Vec::new(), 0);
+        let mut excerpts = Vec::new();
+        let mut bytes = 0;
         for index in pull.entries.into_iter().take(PULL_ENTRIES_MAX) {
             let excerpt = self.read(index).await?.encode().map_err(io::Error::other)?;
             bytes += excerpt.len();

@@ -85,7 +85,8 @@ impl LocalSpools {
         }
         let tail = self.inspect(|spools| spools.with_number(number).map_or(0, |spool| spool.tail.offset));
         let available = usize::try_from(tail.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let (files, length) = (self.files()?, length.min(available).min(CHUNK_BYTES_MAX));
+        let files = self.files()?;
+        let length = length.min(available).min(CHUNK_BYTES_MAX);
         match run_blocking(move || files.read(number, offset, length)).await? {
             Ok(bytes) => Ok(Chunk::Bytes(LogPayload(bytes.into()))),
             Err(error) => removed().map(Chunk::RemovedBefore).ok_or(error),
@@ -114,7 +115,8 @@ impl LocalSpools {
         spools: &Spools,
     ) -> io::Result<()> {
         for spool in spools.all().values() {
-            let (number, end) = (spool.number, spool.tail.offset);
+            let number = spool.number;
+            let end = spool.tail.offset;
             let applied = self.inspect(|own| own.with_number(number).map_or(0, |own| own.tail.offset));
             let mut offset = self.pulled.lock().get(&number).copied().unwrap_or(0).max(applied).max(spool.head.offset);
             if end.saturating_sub(offset) >= PULL_SYNC_BYTES {
@@ -153,19 +155,23 @@ impl LocalSpools {
     /// Deletes the files whose records were all removed, until the replica is closed.
     pub(super) async fn sweep(&self, group: GroupId) {
         let Some(files) = &self.files else { return };
-        let (mut positions, mut swept, mut has_failed) = (self.replica.watch(), None, false);
+        let mut positions = self.replica.watch();
+        let mut swept = None;
+        let mut has_failed = false;
         while positions.changed().await.is_ok() {
             let first_files: Vec<_> = self.inspect(|spools| {
                 spools.all().values().map(|spool| (spool.number, spool.head.offset / SPOOL_SEGMENT_BYTES)).collect()
             });
             if swept.as_ref() != Some(&first_files) {
-                let (files, spools) = (Arc::clone(files), self.inspect(Spools::clone));
+                let files = Arc::clone(files);
+                let spools = self.inspect(Spools::clone);
                 let result =
                     run_blocking(move || files.delete_unneeded(|number| spools.needed_from(number))).await.flatten();
                 if let (Err(error), false) = (&result, has_failed) {
                     tracing::warn!(%group, %error, "cannot delete delivered spool files");
                 }
-                (swept, has_failed) = (result.is_ok().then_some(first_files), result.is_err());
+                swept = result.is_ok().then_some(first_files);
+                has_failed = result.is_err();
             }
             next_tick(SWEEP_INTERVAL).await;
         }

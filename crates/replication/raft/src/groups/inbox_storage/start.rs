@@ -40,7 +40,8 @@ pub(crate) async fn start(
     let group = Group::start(id, me, inboxes, clock, store, mesh, config).await?;
     let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));
     maintenance::release_unneeded(&messages);
-    let (handle, kept) = (Arc::clone(&group.handle), Arc::clone(&messages));
+    let handle = Arc::clone(&group.handle);
+    let kept = Arc::clone(&messages);
     let snapshots = snapshot_policy::run(&group, config);
     let upkeep = async move {
         tokio::join!(snapshots, maintenance::sweep(&handle, &kept), kept.spools.sweep(id));

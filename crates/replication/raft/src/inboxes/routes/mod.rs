@@ -74,7 +74,9 @@ impl InboxRoutes {
     /// Follows the routes of all inbox groups once the groups are bootstrapped. Never returns.
     pub(crate) fn run(self: Arc<Self>, sink: Arc<dyn InboxRouteSink>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (groups, read_points, sink) = (&*self.groups, &*self.read_points, &*sink);
+            let groups = &*self.groups;
+            let read_points = &*self.read_points;
+            let sink = &*sink;
             let mut following = Vec::new();
             for ((&group, local_progress), known) in self.local_progress.iter().zip(self.cluster_progress.values()) {
                 following.push(WhenWoken::new(async move {
@@ -120,7 +122,9 @@ impl InboxRouteProgress for InboxRoutes {
         }
         // A drained node may still lead a group and publish wills and events. SUBACKs do not wait for it to apply route
         // changes, so it must bring its routes up to date every time it needs them.
-        let (groups, points, followed) = (self.groups.clone(), self.read_points.clone(), self.local_progress.clone());
+        let groups = self.groups.clone();
+        let points = self.read_points.clone();
+        let followed = self.local_progress.clone();
         let last = self.catch_up.incarnation();
         Some(Box::pin(
             async move { timeout(CATCH_UP_TIMEOUT, catch_up(&groups, &points, &followed, last)).await.is_ok() },

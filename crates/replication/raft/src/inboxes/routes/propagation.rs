@@ -74,7 +74,8 @@ impl PropagationCheck<'_> {
 
     async fn request_confirmation(&self, owner: Owner, index: LogIndex) -> bool {
         let Ok(request) = payload::encode_as(formats::INBOXES, &(owner.incarnation, index)) else { return false };
-        let (kind, group) = (Kind::InboxRoutesKnown as u32, GroupId::inbox_group(self.group));
+        let kind = Kind::InboxRoutesKnown as u32;
+        let group = GroupId::inbox_group(self.group);
         self.groups.mesh().call(owner.node, kind, group.0, 0, request.into(), CONFIRM_ATTEMPT_TIMEOUT).await.is_ok()
     }
 }

@@ -52,7 +52,8 @@ impl RouteRequest {
 
 /// Returns the next route update after the request's cursor. Retries until a replica responds.
 pub(super) async fn read(groups: &Groups, group: InboxGroup, request: RouteRequest) -> RouteUpdate {
-    let (id, mut pause) = (GroupId::inbox_group(group), RETRY_DELAY);
+    let id = GroupId::inbox_group(group);
+    let mut pause = RETRY_DELAY;
     loop {
         let reply = if groups.readable_inbox_replica(group).is_some() {
             read_local_with_fallback(groups, group, &request).await.map(RouteResponse::Update)
@@ -115,7 +116,8 @@ async fn read_local(groups: &Groups, group: InboxGroup, request: &RouteRequest, 
         let index = applied.index();
         (index >= request.cursor.index).then(|| RouteUpdate::read(&applied.state.state, index, &request.cursor))
     };
-    let (mut position, deadline) = (replica.watch(), Instant::now() + wait);
+    let mut position = replica.watch();
+    let deadline = Instant::now() + wait;
     loop {
         let update = look();
         if update.as_ref().is_some_and(|update| request.is_satisfied_by(update))

@@ -119,7 +119,8 @@ fn ask(client: &str, from: u64) -> InboxReadRequest {
 /// All that is committed to a client's inbox.
 async fn inbox(node: &TestNode, group: InboxGroup, client: &str) -> Vec<Arc<Message>> {
     let (index, _) = session(node, group, client).await;
-    let (mut messages, mut from) = (Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut from = 0;
     loop {
         let page =
             node.replication.inboxes().read(group, index, vec![ask(client, from)]).await.unwrap().remove(0).unwrap();

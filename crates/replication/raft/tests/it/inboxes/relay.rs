@@ -9,7 +9,8 @@ use std::time::Duration;
 fn accept(node: &TestNode, publisher: &AttachResult, number: u16, bytes: usize, target: InboxGroup) -> PendingOutcome {
     let mut publish = message(number, bytes);
     let other_groups = vec![(target, std::mem::take(&mut publish.to))];
-    let (attachment, packet_id) = (publisher.attachment, number.try_into().unwrap());
+    let attachment = publisher.attachment;
+    let packet_id = number.try_into().unwrap();
     propose(node, GROUP, Operation::Accept { attachment, packet_id, publish: Some(publish), other_groups })
 }
 
@@ -27,8 +28,10 @@ async fn relayed(cluster: &Cluster, target: InboxGroup) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_does_not_repeat_completed_relays() {
-    let (cluster, target) = (Cluster::with_inboxes(3, 2, 3).await, InboxGroup(1));
-    let (old, receiver) = (leader(&cluster, GROUP).await, leader(&cluster, target).await);
+    let cluster = Cluster::with_inboxes(3, 2, 3).await;
+    let target = InboxGroup(1);
+    let old = leader(&cluster, GROUP).await;
+    let receiver = leader(&cluster, target).await;
     subscriber(receiver, target, "s").await;
     let publisher = attach(old, GROUP, "p", 1).await;
     receiver.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::ReplyLost));
@@ -43,11 +46,15 @@ async fn a_new_leader_does_not_repeat_completed_relays() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_target_blocks_only_its_publishers_while_expiry_continues() {
-    let (cluster, stuck, other) = (Cluster::with_inboxes(3, 3, 1).await, InboxGroup(1), InboxGroup(2));
-    let (node, receiver) = (leader(&cluster, GROUP).await, leader(&cluster, stuck).await);
+    let cluster = Cluster::with_inboxes(3, 3, 1).await;
+    let stuck = InboxGroup(1);
+    let other = InboxGroup(2);
+    let node = leader(&cluster, GROUP).await;
+    let receiver = leader(&cluster, stuck).await;
     subscriber(receiver, stuck, "s").await;
     subscriber(receiver, other, "t").await;
-    let (publisher, second) = (attach(node, GROUP, "p", 1).await, attach(receiver, GROUP, "q", 1).await);
+    let publisher = attach(node, GROUP, "p", 1).await;
+    let second = attach(receiver, GROUP, "q", 1).await;
     receiver.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::Refused));
     soon(try_join_all((1..=64).map(|n| accept(node, &publisher, n, (1 << 20) + 1, stuck)))).await.unwrap();
     let mut held = accept(node, &publisher, 65, 1, stuck);

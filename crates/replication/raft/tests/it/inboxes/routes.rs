@@ -64,7 +64,8 @@ fn follow(node: &TestNode) -> Arc<Table> {
 
 async fn register(at: &TestNode, after: u64) {
     let node = at.replication.groups().me();
-    let (directory, addresses) = (DirectoryId([node.0 as u8; 16]), NodeAddresses::default());
+    let directory = DirectoryId([node.0 as u8; 16]);
+    let addresses = NodeAddresses::default();
     let change = ClusterChange::RegisterIncarnation { node, directory, addresses, after: Incarnation(after) };
     match at.replication.cluster().propose_change(&change, WITHIN).await {
         Ok(ClusterOutcome::Registered { incarnation }) => at.replication.inbox_routes().start_serving(incarnation),
@@ -185,8 +186,10 @@ async fn a_subscription_waits_for_a_node_whose_registration_has_not_arrived_here
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_catches_up_on_routes_confirmed_while_it_was_retired() {
     let cluster = four().await;
-    let (behind, ahead) = (super::follower(&cluster, GROUP), cluster.node(4));
-    let (routes, table) = (behind.replication.inbox_routes(), follow(behind));
+    let behind = super::follower(&cluster, GROUP);
+    let ahead = cluster.node(4);
+    let routes = behind.replication.inbox_routes();
+    let table = follow(behind);
     follow(ahead);
     register(behind, 0).await;
     eventually("it has caught up", || routes.pending().is_none()).await;

@@ -16,8 +16,9 @@ use std::{sync::LazyLock, time::Duration};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_are_queued_once_and_in_order_through_lost_replies_and_the_death_of_the_leader() {
     let cluster = Cluster::with_inboxes(4, 1, 3).await;
-    let (leader, near, far) =
-        (leader(&cluster, GROUP).await, follower(&cluster, GROUP), without_replica(&cluster, GROUP));
+    let leader = leader(&cluster, GROUP).await;
+    let near = follower(&cluster, GROUP);
+    let far = without_replica(&cluster, GROUP);
     subscriber(far, GROUP, "s").await;
     leader.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::ReplyLost));
     let sent: Vec<_> = (0..4000).map(|n| publish(if n < 2000 { near } else { far }, GROUP, n, 500)).collect();
@@ -60,8 +61,10 @@ async fn neither_a_large_outcome_nor_an_oversized_operation_stops_a_lane() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_lane_frees_capacity_on_a_response_or_the_end_of_its_incarnation() {
     let cluster = Cluster::with_inboxes(2, 1, 1).await;
-    let (leader, node) = (leader(&cluster, GROUP).await, without_replica(&cluster, GROUP));
-    let (log, large) = (node.replication.inboxes(), Operation::Publish(message(0, 1 << 20)));
+    let leader = leader(&cluster, GROUP).await;
+    let node = without_replica(&cluster, GROUP);
+    let log = node.replication.inboxes();
+    let large = Operation::Publish(message(0, 1 << 20));
     let fill = || {
         leader.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::Refused));
         (0..100)
@@ -87,9 +90,11 @@ async fn a_full_lane_frees_capacity_on_a_response_or_the_end_of_its_incarnation(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retired_incarnation_loses_its_connections_and_the_next_one_is_served() {
     let cluster = Cluster::with_inboxes(1, 1, 1).await;
-    let (node, me) = (cluster.node(1), NodeId(1));
+    let node = cluster.node(1);
+    let me = NodeId(1);
     subscriber(node, GROUP, "s").await;
-    let (directory, addresses) = (DirectoryId([1; 16]), NodeAddresses::default());
+    let directory = DirectoryId([1; 16]);
+    let addresses = NodeAddresses::default();
     let register = ClusterChange::RegisterIncarnation { node: me, directory, addresses, after: Incarnation(0) };
     for change in [register, ClusterChange::Retire { node: me, up_to: Incarnation(1) }] {
         node.replication.cluster().propose_change(&change, WITHIN).await.unwrap();
@@ -112,7 +117,8 @@ async fn the_leader_sets_its_limits_and_reports_what_is_kept_and_dropped() {
     LazyLock::force(&METRICS);
     let shows = |line: &str| METRICS.render().lines().any(|found| found == line);
     // No other test of this process has this group, or fills an inbox.
-    let (cluster, group) = (Cluster::with_inboxes(1, 7, 1).await, InboxGroup(6));
+    let cluster = Cluster::with_inboxes(1, 7, 1).await;
+    let group = InboxGroup(6);
     let node = cluster.node(1);
     let progress = Progress { attachment: subscriber(node, group, "s").await.attachment, ..Progress::default() };
     soon(propose(node, group, Operation::Detach { progress, sent_below: 0, expiry_s: 3600 })).await.unwrap();

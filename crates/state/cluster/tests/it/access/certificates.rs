@@ -15,7 +15,8 @@ fn registering_an_inactive_certificate_changes_the_permissions() {
     {
         let mut cluster = with_format(format);
         cluster.always(1, ManagedChange::RegisterAuthority { id: "a1".to_owned(), authority: Box::new(authority()) });
-        let (revision, certificate) = (cluster.state.permissions_revision(), Box::new(certificate(state)));
+        let revision = cluster.state.permissions_revision();
+        let certificate = Box::new(certificate(state));
         let register = ManagedChange::RegisterCertificate { id: "c1".to_owned(), certificate };
         assert_eq!(cluster.always(2, register), ClusterOutcome::Done);
         assert_eq!(cluster.state.permissions_revision(), revision + added);
@@ -49,7 +50,8 @@ fn a_revoked_certificate_is_deleted_only_once_it_has_expired() {
 #[test]
 fn a_certificate_is_valid_while_it_and_its_authority_are_active() {
     let mut cluster = Cluster::new();
-    let (a1, c1) = (|| "a1".to_owned(), || "c1".to_owned());
+    let a1 = || "a1".to_owned();
+    let c1 = || "c1".to_owned();
     let register = |state| ManagedChange::RegisterCertificate { id: c1(), certificate: Box::new(certificate(state)) };
     let set = |state| ManagedChange::SetCertificateState { id: c1(), state };
     let active = |active| ManagedChange::SetAuthorityActive { id: a1(), active };

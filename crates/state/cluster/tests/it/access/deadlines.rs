@@ -10,7 +10,8 @@ fn an_end_keeps_the_distance_that_it_had_when_it_was_written() {
     let mut cluster = Cluster::new();
     cluster.apply(ClusterChange::FoundInboxes { asked: [NodeId(1)].into() });
     cluster.apply(ClusterChange::AdoptFormat { version: 9, asked: [NodeId(1)].into() });
-    let (before, during) = (block("before", Some(100_000)), block("during", Some(1_200_000)));
+    let before = block("before", Some(100_000));
+    let during = block("during", Some(1_200_000));
     cluster.always(1, ManagedChange::PutBlockRule(Box::new(before.clone())));
     cluster.apply(ClusterChange::RealTime { ahead_ms: 1_000_000 });
     cluster.always(2, ManagedChange::PutBlockRule(Box::new(during.clone())));

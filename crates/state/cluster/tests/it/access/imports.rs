@@ -96,7 +96,8 @@ fn new_users_cause_no_recheck_and_a_batch_beyond_the_limit_changes_nothing() {
 
 #[test]
 fn imports_upgrades_and_restored_foreign_hashes_need_format_7() {
-    let (mut cluster, older) = (Cluster::new(), refused(ClusterRefusal::OlderMembers));
+    let mut cluster = Cluster::new();
+    let older = refused(ClusterRefusal::OlderMembers);
     for change in [users(["a"], false), policies(&["m-1"], None, false)] {
         assert_eq!((change.format_version(), cluster.always(1, change)), (7, older.clone()));
     }

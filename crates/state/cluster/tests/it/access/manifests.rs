@@ -43,9 +43,11 @@ fn a_batch_of_users_is_atomic_and_leaves_an_administrator() {
 fn the_policy_list_is_replaced_in_one_revision_unless_its_order_has_changed() {
     let mut cluster = in_format_8();
     assert_eq!(cluster.always(1, policies("a b c")), ClusterOutcome::Done);
-    let (tag, revision) = (cluster.state.policies_tag(), cluster.state.access_revision());
+    let tag = cluster.state.policies_tag();
+    let revision = cluster.state.access_revision();
     let mut replace = |request, names: &str| {
-        let (only_if, change) = (Condition::Tagged(vec![tag]), policies(names));
+        let only_if = Condition::Tagged(vec![tag]);
+        let change = policies(names);
         cluster.apply(ClusterChange::Manage(Box::new(ManagedRequest { by: by("root"), request, only_if, change })))
     };
     assert_eq!(replace(2, "a a"), refused(ClusterRefusal::ConditionFailed));

@@ -352,7 +352,8 @@ fn a_drain_needs_another_serving_member_and_lasts_until_undone_or_removal() {
     let drain = |node, drain| ManagedChange::Drain { node: NodeId(node), drain };
     assert_eq!(cluster.always(1, drain(1, true)), refused(ClusterRefusal::LastMember), "nobody would serve");
     assert_eq!(cluster.always(2, drain(2, true)), refused(ClusterRefusal::UnknownMember { node: NodeId(2) }));
-    let (name, directory) = (NodeName("n2".to_owned()), crate::notation::directory(2));
+    let name = NodeName("n2".to_owned());
+    let directory = crate::notation::directory(2);
     let addresses = NodeAddresses::default;
     cluster.apply(ClusterChange::AddMember { name, directory, addresses: addresses() });
     assert_eq!(cluster.always(3, drain(1, true)), refused(ClusterRefusal::LastMember), "it has no incarnation yet");

@@ -29,7 +29,9 @@ fn policy_sources_are_evaluated_in_order() {
     type Ask = (Action, &'static str);
     type Case<'a> =
         (&'static str, &'a CompiledPolicies, bool, Option<&'a CredentialRules>, Ask, bool, DecidedBy, Option<&'a str>);
-    let (publish, subscribe, connect) = (Action::Pub, Action::Sub, Action::Connect);
+    let publish = Action::Pub;
+    let subscribe = Action::Sub;
+    let connect = Action::Connect;
     let cases: [Case<'_>; 17] = [
         ("a policy", &stored, false, None, (publish, "home/1"), true, DecidedBy::Policy, Some("home")),
         ("its denial", &stored, false, None, (publish, "own/denied"), false, DecidedBy::Policy, Some("no-own")),
@@ -190,7 +192,8 @@ fn variables_expand_to_request_attributes() {
             certificate,
             ..request(action, topic)
         };
-        let (publish, subscribe) = (compiled.decide(&asked(Action::Pub)), compiled.decide(&asked(Action::Sub)));
+        let publish = compiled.decide(&asked(Action::Pub));
+        let subscribe = compiled.decide(&asked(Action::Sub));
         assert_eq!(publish.allowed, subscribe.allowed, "{resource} {topic}");
         publish.allowed
     };

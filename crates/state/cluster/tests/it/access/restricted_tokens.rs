@@ -52,7 +52,8 @@ fn format_8_neither_stores_nor_decodes_a_restricted_token() {
 
 #[test]
 fn a_token_does_not_inherit_a_recreated_fleet() {
-    let (mut cluster, key) = (with_format(9), ResourceKey::new(FLEET_KIND, "f"));
+    let mut cluster = with_format(9);
+    let key = ResourceKey::new(FLEET_KIND, "f");
     let content = ResourceContent { body: ResourceBody("{}".into()), uses: BTreeSet::new(), format: 8 };
     let put = ManagedChange::PutResource(Box::new(ResourcePut { key: key.clone(), content, count_max: 1 }));
     assert_eq!(cluster.always(1, add(restricted())), refused(ClusterRefusal::UsedResourceMissing { key: key.clone() }));

@@ -73,8 +73,10 @@ fn a_list_revokes_only_the_serials_of_its_issuer() {
 
 #[test]
 fn a_large_list_is_logged_once_shared_between_copies_and_limited() {
-    let (first, second) = (list(None, 1, 0..100_000), list(None, 2, 1..100_001));
-    let (mut cluster, update) = (with_list(&first), put(&second, Some(&first)));
+    let first = list(None, 1, 0..100_000);
+    let second = list(None, 2, 1..100_001);
+    let mut cluster = with_list(&first);
+    let update = put(&second, Some(&first));
     assert!(encode(&put(&first, None)).len() < 2_000_200 && encode(&update).len() < 200);
     assert!(allocation_counter::measure(|| drop(cluster.state.clone())).bytes_total < 100_000);
     assert_eq!(cluster.always(2, update.clone()), ClusterOutcome::Done);
@@ -98,7 +100,8 @@ fn lists_need_format_9_and_survive_a_snapshot_and_a_restore() {
         (RestoreStep::Complete { backup, accounts: 1 }, Some(&one)),
         (RestoreStep::Abandon { backup, attempt: 1 }, None),
     ] {
-        let (mut new, items) = (with_format(9), old.clone().into_restore_items().collect());
+        let mut new = with_format(9);
+        let items = old.clone().into_restore_items().collect();
         let begin = RestoreStep::Begin { backup, partitions: 1, by: by("root"), attempt: 1 };
         for step in [begin, RestoreStep::Accounts { backup, number: 0, items }, last] {
             new.apply(ClusterChange::Restore(Box::new(step)));

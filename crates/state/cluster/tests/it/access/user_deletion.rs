@@ -20,7 +20,8 @@ fn users_are_deleted_atomically_with_one_audit_record_and_an_administrator_remai
     assert_eq!(cluster.always(2, delete("a b root")), refused(ClusterRefusal::LastAdmin));
     assert!(cluster.state.user("a").is_some());
 
-    let (revision, records) = (cluster.state.permissions_revision(), cluster.state.access().audit().len());
+    let revision = cluster.state.permissions_revision();
+    let records = cluster.state.access().audit().len();
     assert_eq!(cluster.always(3, delete("a b unknown")), ClusterOutcome::Done);
     assert_eq!(cluster.always(4, delete("a b unknown")), ClusterOutcome::Unchanged);
     let recorded = ["a", "b", "unknown"].map(|name| cluster.state.deleted_users().last_deletion(name).is_some());

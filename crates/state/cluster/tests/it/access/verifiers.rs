@@ -76,11 +76,13 @@ fn a_verifier_ends_with_its_hash_role_user_or_key_and_a_late_write_does_not_revi
 #[test]
 fn verifiers_need_format_8_and_survive_a_snapshot_and_a_restore() {
     assert_eq!(with_format(7).apply(set_key(None, key(1, 1))), ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
-    let (old, mut new) = (with_verifier().state, with_format(8));
+    let old = with_verifier().state;
+    let mut new = with_format(8);
     assert_eq!(ClusterState::default().with_sections(old.sections()).verifiers(), old.verifiers());
 
     new.apply(set_key(None, key(2, 2)));
-    let (backup, partitions) = (BackupId([7; 16]), old.settings().unwrap().partitions);
+    let backup = BackupId([7; 16]);
+    let partitions = old.settings().unwrap().partitions;
     let items: Vec<_> = old.clone().into_restore_items().collect();
     for step in [
         RestoreStep::Begin { backup, partitions, by: by("root"), attempt: 1 },

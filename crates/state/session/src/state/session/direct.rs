@@ -38,7 +38,8 @@ pub(super) struct DirectMessages {
 impl Session {
     /// Returns the PUBLISH for a direct message with QoS 0 or 1, or `None` if it has expired or the window is full.
     pub fn send_direct(&mut self, id: MessageId, delivery: &Delivery, now: BootTime) -> Option<Outgoing> {
-        let (in_flight, was_idle) = (self.in_flight_count(), self.unacknowledged_count() == 0);
+        let in_flight = self.in_flight_count();
+        let was_idle = self.unacknowledged_count() == 0;
         let link = self.connection.as_deref_mut().filter(|_| !delivery.has_expired(now))?;
         // Each connection starts the cycle elsewhere, because the client may still acknowledge an earlier one's message.
         let direct =
@@ -50,7 +51,8 @@ impl Session {
                 return None;
             }
             // Start far from the next identifiers, which the client may still hold from an earlier connection.
-            let (window, inbox) = (&self.window, self.inbox.as_deref());
+            let window = &self.window;
+            let inbox = self.inbox.as_deref();
             let next = inbox.map_or(window.next_sequence(), |inbox| inbox.first_unsent());
             let start = next + PACKET_ID_COUNT / 2 + direct.cycle % ID_CYCLE;
             let free = (start..start + PACKET_ID_COUNT).map(packet_id).find(|candidate| {

@@ -65,7 +65,8 @@ impl Session {
     }
 
     fn next_from_inbox(&mut self, now: BootTime) -> Option<Outgoing> {
-        let (link, inbox) = (self.connection.as_deref_mut()?, self.inbox.as_deref_mut()?);
+        let link = self.connection.as_deref_mut()?;
+        let inbox = self.inbox.as_deref_mut()?;
         loop {
             if let Some(pubrel) = inbox.next_pubrel() {
                 return Some(pubrel);
@@ -119,7 +120,8 @@ impl Session {
     /// Updates [`Session::delay_ms`]. Call it whenever the connection polls, with the packet that it got. `has_unread`
     /// means that the last read of the inbox did not reach its end.
     pub fn track_delay(&mut self, sent: Option<&Outgoing>, has_unread: bool, now: BootTime) {
-        let (queued, in_flight) = (self.queue.len(), self.in_flight_count());
+        let queued = self.queue.len();
+        let in_flight = self.in_flight_count();
         let Some(link) = self.connection.as_deref_mut() else { return };
         if matches!(sent, Some(Outgoing::Publish(_))) {
             link.delay.count_sent();

@@ -75,7 +75,8 @@ fn is_intact(path: &Path) -> bool {
 
 /// Returns the files, oldest first, for which a newer backup of the same cluster is intact.
 fn superseded(files: &[PathBuf], is_intact: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
-    let (mut covered, mut found) = (BTreeSet::new(), Vec::new());
+    let mut covered = BTreeSet::new();
+    let mut found = Vec::new();
     for file in files.iter().rev() {
         if covered.contains(&cluster_of(file)) {
             found.push(file.clone());

@@ -215,8 +215,11 @@ fn print(device: &DeviceArguments, received: &Received<DeviceIdentity>) -> Resul
 
 /// Prints each page as it arrives. In JSON, each identity is one line.
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
-    let (api, prefix) = (Api::new(&arguments.api)?, encode_segment(arguments.prefix.as_deref().unwrap_or_default()));
-    let (mut left, mut after, mut widths) = (arguments.limit.unwrap_or(usize::MAX), Some(String::new()), Vec::new());
+    let api = Api::new(&arguments.api)?;
+    let prefix = encode_segment(arguments.prefix.as_deref().unwrap_or_default());
+    let mut left = arguments.limit.unwrap_or(usize::MAX);
+    let mut after = Some(String::new());
+    let mut widths = Vec::new();
     while let Some(from) = after.take().filter(|_| left > 0) {
         let query = format!("limit={}&prefix={prefix}&after={}", left.min(PAGE_SIZE), encode_segment(&from));
         let page: Received<DeviceIdentities> = api.read(&format!("device-identities?{query}"))?;
@@ -227,7 +230,8 @@ fn list(arguments: &ListArguments) -> Result<(), Failure> {
                 output::print(output::table(&HEADER, &rows, &mut widths, from.is_empty()))?;
             }
         }
-        (left, after) = (left.saturating_sub(page.body.device_identities.len()), page.body.next);
+        left = left.saturating_sub(page.body.device_identities.len());
+        after = page.body.next;
     }
     Ok(())
 }

@@ -29,7 +29,8 @@ impl Omissions {
         mut page_after: impl FnMut(&str) -> Result<DeviceIdentities, Failure>,
     ) -> Result<Self, Failure> {
         let lines: Vec<_> = upload.lines().collect();
-        let (mut found, mut after) = (Omissions::default(), String::new());
+        let mut found = Omissions::default();
+        let mut after = String::new();
         while let Some((id, _)) =
             upload.line_of_client.range::<str, _>((Bound::Excluded(after.as_str()), Bound::Unbounded)).next()
         {
@@ -47,7 +48,8 @@ impl Omissions {
 
     fn compare(&mut self, number: usize, given: GivenIdentity, stored: DeviceIdentity) {
         let Some(properties) = given.properties else { return };
-        let (mut omitted, id) = (stored.properties.clone(), &stored.client_id);
+        let mut omitted = stored.properties.clone();
+        let id = &stored.client_id;
         omitted.retain(|old| properties.iter().all(|new| new.name != old.name));
         let Some(first) = omitted.first() else { return };
         self.count += 1;
@@ -65,7 +67,8 @@ impl Omissions {
     }
 
     pub(super) fn warning(&self) -> Option<String> {
-        let (count, example) = (self.count, self.example.as_ref()?);
+        let count = self.count;
+        let example = self.example.as_ref()?;
         let identities = if count == 1 { "identity loses" } else { "identities lose" };
         Some(format!("{count} {identities} properties that the file omits, such as {example}; --merge keeps them"))
     }
@@ -95,7 +98,8 @@ mod tests {
 
     /// Compares a file with `d000` to `d999`, which have the named properties. Also returns the number of requests.
     fn compare(file: &str, names: &str) -> (Omissions, usize) {
-        let (upload, mut requests) = (Upload::from_text(file, Default::default()).unwrap(), 0);
+        let upload = Upload::from_text(file, Default::default()).unwrap();
+        let mut requests = 0;
         let property = |name: &str| UserProperty { name: name.to_owned(), value: "old".to_owned() };
         let identity = |client_id| DeviceIdentity {
             client_id,

@@ -70,7 +70,8 @@ fn streaming_api(arguments: &ManagementArguments) -> Result<Api, Failure> {
 }
 
 fn read_and_check(path: &Path, options: Options) -> Result<Upload, Failure> {
-    let (name, mut bytes) = (path.display(), Vec::new());
+    let name = path.display();
+    let mut bytes = Vec::new();
     let mut read = |file: &mut dyn Read| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
     let size = match path == Path::new(STANDARD_STREAM) {
         true => read(&mut io::stdin()),
@@ -113,7 +114,8 @@ fn with_advice(failure: Failure, sent_bytes: u64) -> Failure {
 
 pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     let options = Options { keyless: arguments.keyless, merge: arguments.merge };
-    let (upload, as_json) = (read_and_check(&arguments.file, options)?, arguments.api.json);
+    let upload = read_and_check(&arguments.file, options)?;
+    let as_json = arguments.api.json;
     if arguments.dry_run {
         if upload.has_properties {
             check_properties(&upload, Api::new(&arguments.api), arguments.merge)?;
@@ -151,7 +153,8 @@ pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
 }
 
 pub(super) fn export(arguments: &ExportArguments) -> Result<(), Failure> {
-    let (api, path) = (streaming_api(&arguments.api)?, &arguments.file);
+    let api = streaming_api(&arguments.api)?;
+    let path = &arguments.file;
     let download = |to: &mut dyn Write| {
         let lines = api.stream("device-keys")?.into_with_config().limit(u64::MAX).reader();
         copy_lines(lines, to).map_err(|error| Failure::io("the export is incomplete", &error))
@@ -168,7 +171,8 @@ pub(super) fn export(arguments: &ExportArguments) -> Result<(), Failure> {
 }
 
 fn copy_lines(from: impl Read, to: impl Write) -> io::Result<u64> {
-    let (mut to, mut count) = (BufWriter::new(to), 0);
+    let mut to = BufWriter::new(to);
+    let mut count = 0;
     for line in BufReader::new(from).lines() {
         writeln!(to, "{}", line?)?;
         count += 1;

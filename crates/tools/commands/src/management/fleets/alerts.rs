@@ -162,7 +162,8 @@ fn list(FilterArguments { fleet, rule, muted, limit, api }: &FilterArguments) ->
 }
 
 fn alert_row(alert: &Alert) -> Vec<String> {
-    let (client, state) = (optional(alert.client_id.as_ref()), if alert.muted { "muted" } else { "open" });
+    let client = optional(alert.client_id.as_ref());
+    let state = if alert.muted { "muted" } else { "open" };
     cells(&[&utc(alert.raised_at), &alert.fleet, &alert.rule, &alert.kind, &client, &state])
 }
 
@@ -278,7 +279,8 @@ impl RuleArguments {
             ("window_s", "--within", self.within),
         ];
         let advice = options.into_iter().find_map(|(field, option, seconds)| {
-            let (seconds, prefix) = (seconds?, format!("422: {field}:"));
+            let seconds = seconds?;
+            let prefix = format!("422: {field}:");
             let is_named = failure.messages().iter().any(|message| message.starts_with(&prefix));
             is_named.then(|| format!("change {option}, which sets {field} to {seconds} seconds"))
         });

@@ -144,7 +144,8 @@ fn counts_row(counts: &FleetCounts) -> Vec<String> {
 }
 
 fn show(fleet: &NameArguments) -> Result<(), Failure> {
-    let (api, path) = (Api::new(&fleet.api)?, FLEETS.path_of(&fleet.name));
+    let api = Api::new(&fleet.api)?;
+    let path = FLEETS.path_of(&fleet.name);
     let mut stored: Received<Resource> = api.read(&path)?;
     let counts: Received<FleetCounts> = api.read(&format!("{path}/counts"))?;
     print_warnings(None, &stored.body.warnings);

@@ -102,7 +102,8 @@ pub(super) fn set_up(
     if let Some(fields) = setup.rule.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
-    let (path, body) = (format!("{}/setup", RULES.path_of(&rule.name)), json!(setup).to_string());
+    let path = format!("{}/setup", RULES.path_of(&rule.name));
+    let body = json!(setup).to_string();
     if dry_run {
         node.dry_run_put(&rule.api, &path, &[], &body).map_err(|failure| with_options(&failure))?;
         if !rule.api.json && (setup.webhook.is_some() || setup.remove_webhook) {

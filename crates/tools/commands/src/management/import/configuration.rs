@@ -40,7 +40,8 @@ pub(super) fn write(path: &Path, translated: &str, replace: bool) -> Result<(), 
             "{name} exists; choose another file, or use --replace to set the imported keys in it and keep the others"
         )));
     }
-    let (original, backup) = (fs::metadata(path).map_err(unreadable)?, path.with_added_extension("before-import"));
+    let original = fs::metadata(path).map_err(unreadable)?;
+    let backup = path.with_added_extension("before-import");
     commit(&backup, &bytes, Some(&original))?;
     output::print_stderr(format_args!("the previous content, with its comments, is in {}", backup.display()));
     save(path, merged.to_string().as_bytes(), Some(&original))

@@ -44,7 +44,8 @@ fn import_mosquitto(arguments: &MosquittoArguments) -> Result<(), Failure> {
         acl: arguments.acl.as_deref(),
         clear_passwords: arguments.clear_passwords,
     };
-    let (mut plan, target) = (mosquitto::plan(&Disk, &input)?, &arguments.target);
+    let mut plan = mosquitto::plan(&Disk, &input)?;
+    let target = &arguments.target;
     if let Some(path) = arguments.write_config.as_deref().filter(|_| !target.dry_run)
         && let Some(text) = plan.configuration.take()
     {

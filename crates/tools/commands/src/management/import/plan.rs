@@ -127,7 +127,8 @@ fn put_resources(
     conflicts: &ConflictArguments,
     summary: &mut Summary,
 ) -> Result<Vec<String>, Failure> {
-    let (mut remaining, mut not_stored) = (Vec::<String>::new(), Vec::new());
+    let mut remaining = Vec::<String>::new();
+    let mut not_stored = Vec::new();
     let replaces_earlier = conflicts.replace && conflicts.prune;
     for kind in ["sinks", "sources"].into_iter().filter(|_| !replaces_earlier && !plan.resources.is_empty()) {
         let items = cluster.get::<Resources>(kind)?.into_iter().flat_map(|list| list.items);

@@ -16,7 +16,8 @@ const KIND: &str = "retained";
 const PAYLOAD_BYTES_MAX: usize = 2_000_000;
 
 pub(super) fn import(arguments: &RetainedArguments) -> Result<(), Failure> {
-    let (cluster, mut summary) = (Cluster::connect(&arguments.target)?, Summary::default());
+    let cluster = Cluster::connect(&arguments.target)?;
+    let mut summary = Summary::default();
     let messages = mqtt::retained::read(&arguments.source)?;
     if messages.is_empty() {
         return Err(Failure::new("the broker sent no retained message; check --filter, and what --from-user may read"));

@@ -24,7 +24,8 @@ pub fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     // A node closes the connection when it rejects a large request, which would hide a wrong password or role.
     client.post::<IgnoredAny>("manifest/password-checks", &GivenPasswordChecks { users: Vec::new() })?;
     let manifest = input.manifest.clone();
-    let (prune, prune_sections) = (arguments.prune.is_some(), arguments.prune.clone().filter(|all| !all.is_empty()));
+    let prune = arguments.prune.is_some();
+    let prune_sections = arguments.prune.clone().filter(|all| !all.is_empty());
     let given =
         GivenManifest { manifest, prune, prune_sections, discard_records, without_passwords, planned: Vec::new() };
     let mut plan: ManifestPlan = client.post("manifest/plan", &given)?;
@@ -87,7 +88,9 @@ fn compare_passwords(client: &Client, input: &Input, plan: &ManifestPlan) -> Res
     let checks: Vec<_> = (input.passwords.iter().filter(|(name, _)| !created.contains(name.as_str())))
         .map(|(name, password)| GivenPasswordCheck { username: name.clone(), password: password.clone() })
         .collect();
-    let (mut rest, mut different, progress) = (&checks[..], Vec::new(), progress_bar("passwords", checks.len()));
+    let mut rest = &checks[..];
+    let mut different = Vec::new();
+    let progress = progress_bar("passwords", checks.len());
     while let Some(batch) = rest.chunks(USER_BATCH_MAX).next() {
         let result: PasswordChecks =
             client.post("manifest/password-checks", &GivenPasswordChecks { users: batch.to_vec() })?;
@@ -122,7 +125,8 @@ fn execute(client: &Client, mut given: GivenManifest, plan: &ManifestPlan, steps
 /// The preconditions of the changes do not cover an entry that another request adds meanwhile.
 fn ensure_pruned(remaining: &ManifestPlan) -> Result<(), Failure> {
     let Some(added) = remaining.changes.iter().find(|one| one.action == ChangeAction::Delete) else { return Ok(()) };
-    let (section, name) = (&added.target.section, output::printable(&added.target.name));
+    let section = &added.target.section;
+    let name = output::printable(&added.target.name);
     Err(Failure::new(format!("{section}.{name} was added by another request after the plan was made, and is kept")))
 }
 
@@ -178,7 +182,8 @@ mod tests {
     fn a_prune_fails_if_an_entry_was_added_meanwhile() {
         let mut remaining = ManifestPlan::default();
         assert!(ensure_pruned(&remaining).is_ok());
-        let (target, action) = (rollcall_manifest::target("rules", "new", Some(1)), ChangeAction::Delete.into());
+        let target = rollcall_manifest::target("rules", "new", Some(1));
+        let action = ChangeAction::Delete.into();
         remaining.changes.push(rollcall_api_model::ManifestChange { target, action, fields: Vec::new() });
         assert!(ensure_pruned(&remaining).unwrap_err().messages()[0].starts_with("rules.new was added"));
     }

@@ -15,9 +15,12 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 
 /// Returns the input and the warnings about it.
 pub(super) fn read(arguments: &ApplyArguments) -> Result<(Input, Vec<String>), Failure> {
-    let (mut input, mut errors, mut warnings) = (Input::default(), Vec::new(), Vec::new());
+    let mut input = Input::default();
+    let mut errors = Vec::new();
+    let mut warnings = Vec::new();
     for path in &arguments.files {
-        let (text, folder) = (read_text(path)?, path.parent().unwrap_or(Path::new("")));
+        let text = read_text(path)?;
+        let folder = path.parent().unwrap_or(Path::new(""));
         let added = input.add_file(&path.display().to_string(), &text, &|source| read_secret(folder, source));
         errors.extend(added.err().unwrap_or_default());
     }

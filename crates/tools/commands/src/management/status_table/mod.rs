@@ -67,9 +67,11 @@ impl StatusTableArguments {
 }
 
 pub(super) fn run(arguments: &StatusTableArguments) -> Result<(), Failure> {
-    let (name, database) = (&arguments.name, arguments.database()?);
+    let name = &arguments.name;
+    let database = arguments.database()?;
     let api = Api::with_timeout(&arguments.api, CONNECTION_TEST_TIMEOUT)?;
-    let (stored_sink, stored_rule) = (find(&api, "sinks", name)?, find(&api, "rules", name)?);
+    let stored_sink = find(&api, "sinks", name)?;
+    let stored_rule = find(&api, "rules", name)?;
     let sink = settings::sink(name, stored_sink.clone(), &database, arguments.table.as_deref())?;
     let rule = settings::rule(name, stored_rule.clone())?;
     let [sink_path, rule_path] = ["sinks", "rules"].map(|kind| format!("{kind}/{}", encode_segment(name)));

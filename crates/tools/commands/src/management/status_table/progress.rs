@@ -46,7 +46,9 @@ fn report_rejections(name: &str, before: Option<&SinkStatus>, after: &SinkStatus
 }
 
 pub(super) fn wait(api: &Api, path: &str, name: &str, before: Option<&SinkStatus>) -> Result<(), Failure> {
-    let (mut healthy_at, mut reported_at, mut loaded_at) = (Instant::now(), Instant::now(), None);
+    let mut healthy_at = Instant::now();
+    let mut reported_at = Instant::now();
+    let mut loaded_at = None;
     loop {
         let report = match healthy_status(api, path) {
             Ok(status) => {

@@ -52,7 +52,8 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
     if outgoing.filters.is_empty() {
         return;
     }
-    let (sink, mut body) = (format!("{name}.out"), body_for(&outgoing));
+    let sink = format!("{name}.out");
+    let mut body = body_for(&outgoing);
     // As in Mosquitto, an unreachable remote broker must not block local publishers.
     body["when_full"] = "drop".into();
     body["key"] = "${topic}".into();
@@ -121,7 +122,8 @@ fn notification(Block { at, settings, .. }: &Block, report: &mut Report) -> Opti
 
 fn report_differences(bridge: &Block, connection: &Value, (outgoing, incoming): (&Routes, &Routes), plan: &mut Plan) {
     let settings = &bridge.settings;
-    let (sends, receives) = (!outgoing.filters.is_empty(), !incoming.filters.is_empty());
+    let sends = !outgoing.filters.is_empty();
+    let receives = !incoming.filters.is_empty();
     let differences = [
         (
             client_id(settings).is_some(),

@@ -37,7 +37,8 @@ struct Topic<'a> {
 
 /// Returns the outgoing and the incoming routes.
 pub(super) fn routes(settings: &Section, report: &mut Report) -> (Routes, Routes) {
-    let (mut outgoing, mut incoming) = (Routes::default(), Routes::default());
+    let mut outgoing = Routes::default();
+    let mut incoming = Routes::default();
     for setting in settings.0.iter().filter(|setting| setting.key == "topic") {
         let Topic { direction, qos, local_prefix, remote_prefix, local, remote } = match parse(&setting.value) {
             Ok(topic) => topic,
@@ -99,9 +100,12 @@ fn parse(value: &str) -> Result<Topic<'_>, &'static str> {
     let mut words = value.split_ascii_whitespace().map(|word| if word == "\"\"" { "" } else { word });
     let pattern = words.next().unwrap_or_default();
     let mut words = words.take_while(|word| !word.starts_with('#'));
-    let (direction, qos) = (words.next().unwrap_or("out").to_ascii_lowercase(), words.next().unwrap_or("0"));
-    let (local_prefix, remote_prefix) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let (local, remote) = (format!("{local_prefix}{pattern}"), format!("{remote_prefix}{pattern}"));
+    let direction = words.next().unwrap_or("out").to_ascii_lowercase();
+    let qos = words.next().unwrap_or("0");
+    let local_prefix = words.next().unwrap_or_default();
+    let remote_prefix = words.next().unwrap_or_default();
+    let local = format!("{local_prefix}{pattern}");
+    let remote = format!("{remote_prefix}{pattern}");
     if !["in", "out", "both"].contains(&direction.as_str()) || !["0", "1", "2"].contains(&qos) {
         Err("expected a topic, a direction (in, out or both) and a QoS")
     } else if [&local, &remote]

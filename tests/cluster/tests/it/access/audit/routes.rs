@@ -95,7 +95,8 @@ fn get(cluster: &Cluster, path: &str) -> Value {
 }
 
 fn write_routes(cluster: &Cluster) -> BTreeSet<String> {
-    let (document, mut routes) = (get(cluster, "openapi.json"), BTreeSet::new());
+    let document = get(cluster, "openapi.json");
+    let mut routes = BTreeSet::new();
     for (path, operations) in document["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys().filter(|method| *method != "get") {
             routes.insert(format!("{} {}", method.to_uppercase(), path.trim_start_matches("/api/v1/")));
@@ -121,7 +122,8 @@ fn certificates() -> (String, String) {
 fn requests(cluster: &Cluster, target: &HttpTarget) -> String {
     let mut lines = vec![REQUESTS.trim().to_owned()];
     for kind in get(cluster, "resource-kinds")["kinds"].as_array().unwrap() {
-        let (path, mut body) = (kind["kind"].as_str().unwrap(), kind["example"].clone());
+        let path = kind["kind"].as_str().unwrap();
+        let mut body = kind["example"].clone();
         if let Some(url) = body.get_mut("url") {
             *url = json!(if path == "sinks" { "http://$http/" } else { "mqtt://$mqtt" });
         }
@@ -156,7 +158,8 @@ fn every_write_route_leaves_a_record_or_is_a_named_exception() {
     }
     parsed(&api(&cluster, 0, "POST", "messages", &json!({"topic": "kept", "payload": "1", "qos": 1, "retain": true})));
 
-    let (mut id, mut authority) = (String::new(), String::new());
+    let mut id = String::new();
+    let mut authority = String::new();
     for line in requests(&cluster, &target).lines() {
         let [method, route, value, action, body] = line.splitn(5, ' ').collect::<Vec<_>>()[..] else {
             panic!("{line}")

@@ -23,7 +23,8 @@ pub(crate) fn tls_keys(folder: &Path, own: &Identity, ca: (&str, &str)) -> Strin
 
 #[test]
 fn postgres_is_used_only_with_a_trusted_certificate() {
-    let (ca, folder) = (authority("database"), tempfile::tempdir().unwrap());
+    let ca = authority("database");
+    let folder = tempfile::tempdir().unwrap();
     let Identity { certificate, key } = identity(&ca, "localhost");
     let options = PostgresOptions {
         tls: Some(TlsIdentity { certificate, key }),
@@ -47,7 +48,8 @@ fn postgres_is_used_only_with_a_trusted_certificate() {
 
 #[test]
 fn a_refresh_reaches_an_open_https_connection() {
-    let (ca, folder) = (authority("works"), tempfile::tempdir().unwrap());
+    let ca = authority("works");
+    let folder = tempfile::tempdir().unwrap();
     let service = HttpTarget::start([127, 0, 0, 1].into());
     service.respond_with(|_| Some(204));
     let https = SocketAddr::from(([127, 0, 0, 1], ports::free()));

@@ -238,12 +238,15 @@ fn signed_otherwise(pem: &str) -> String {
     let signed = &der[length(0).0..behind(behind(length(0).0))];
     let bits = behind(behind(length(0).0));
     let first = length(length(bits).0 + 1).0;
-    let (r, s) = (&der[first..behind(first)], &der[length(behind(first)).0..]);
+    let r = &der[first..behind(first)];
+    let s = &der[length(behind(first)).0..];
     let s: Vec<u8> = [vec![0; 33 - s.len()], s.to_vec()].concat();
-    let (mut other, mut borrowed) = (vec![0; 32], 0);
+    let mut other = vec![0; 32];
+    let mut borrowed = 0;
     for at in (0..32).rev() {
         let difference = i16::from(order[at]) - i16::from(s[at + 1]) - borrowed;
-        (other[at], borrowed) = (u8::try_from(difference.rem_euclid(256)).unwrap(), i16::from(difference < 0));
+        other[at] = u8::try_from(difference.rem_euclid(256)).unwrap();
+        borrowed = i16::from(difference < 0);
     }
     let other = &other[other.iter().position(|byte| *byte > 0).unwrap()..];
     let wrapped = |tag: u8, body: &[u8]| {

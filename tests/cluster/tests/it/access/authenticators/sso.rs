@@ -43,11 +43,9 @@ fn start_provider(key: &KeyPair) -> String {
 
 #[test]
 fn a_sign_in_works_on_every_node_until_its_rule_is_withdrawn() {
-    let (cluster, key, home) = (
-        Cluster::beside_others(),
-        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
-        tempfile::tempdir().unwrap(),
-    );
+    let cluster = Cluster::beside_others();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let home = tempfile::tempdir().unwrap();
     let issuer = start_provider(&key);
     let admit = |groups: &[&str]| {
         let rules: Vec<Value> =

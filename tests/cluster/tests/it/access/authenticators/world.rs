@@ -50,7 +50,8 @@ pub(crate) fn identity(of: &Issuer, name: &str) -> Identity {
 pub(super) fn identity_until(of: &Issuer, name: &str, end: SystemTime) -> Identity {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = params(name);
-    (params.not_before, params.not_after) = ((end - Duration::from_secs(3600)).into(), end.into());
+    params.not_before = (end - Duration::from_secs(3600)).into();
+    params.not_after = end.into();
     Identity { certificate: params.signed_by(&key, of).unwrap().pem(), key: key.serialize_pem() }
 }
 
@@ -117,9 +118,11 @@ pub(super) fn world() -> World {
 /// `devices` is the value of `auth.x509.devices`.
 pub(super) fn world_accepting(devices: &str) -> World {
     let folder = tempfile::tempdir().unwrap();
-    let (server_authority, works) = (authority("server-authority"), authority("works"));
+    let server_authority = authority("server-authority");
+    let works = authority("works");
     let server = identity(&server_authority, "localhost");
-    let (certificate, key) = (folder.path().join("server.pem"), folder.path().join("server.key"));
+    let certificate = folder.path().join("server.pem");
+    let key = folder.path().join("server.key");
     std::fs::write(&certificate, &server.certificate).unwrap();
     std::fs::write(&key, &server.key).unwrap();
     let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -220,6 +223,7 @@ pub(super) fn connect(
     client_id: &str,
     (username, password): (Option<&str>, Option<&str>),
 ) -> Connect {
-    let (username, password) = (username.map(Into::into), password.map(Into::into));
+    let username = username.map(Into::into);
+    let password = password.map(Into::into);
     Connect { username, password, ..user_connect(version, client_id) }
 }

@@ -73,7 +73,8 @@ impl Sender {
             Way::Quic => Connection::open_quic(self.mqtts, version, &self.authority, Some(&self.certificate)),
         };
         let (username, password) = self.login.as_ref().map(|(name, password)| (*name, password.as_str())).unzip();
-        let (mut connection, connect) = (opened.unwrap(), Connect::new(version, id).account(username, password));
+        let mut connection = opened.unwrap();
+        let connect = Connect::new(version, id).account(username, password);
         let is_will = matches!(way, Way::Will | Way::Mqtt3Will);
         let code = match connection.introduce(&if is_will { connect.will(topic, "", 1, false) } else { connect }) {
             Ok(_) if is_will => 0,
@@ -150,12 +151,14 @@ fn start(source: Source<'_>, patterns: &[String], folder: &std::path::Path) -> (
     put_rule(&cluster, "policies/connect", &json!({"effect": "allow", "actions": ["connect"]}));
     assert!(api(&cluster, 0, "DELETE", "policies/all-others-may", &Value::Null).status < 300);
     put_rule(&cluster, "device-identities/reserved", &json!({}));
-    let (addresses, login) = (cluster.nodes[0].addresses, source.grant(&cluster, patterns));
+    let addresses = cluster.nodes[0].addresses;
+    let login = source.grant(&cluster, patterns);
     (cluster, Sender { addresses, mqtts, https, authority: ca.pem(), certificate: identity(&ca, "meter"), login })
 }
 
 fn check(source: Source<'_>) {
-    let (patterns, folder) = (generate_patterns(), tempfile::tempdir().unwrap());
+    let patterns = generate_patterns();
+    let folder = tempfile::tempdir().unwrap();
     println!("{patterns:?} with\n{}", source.configuration());
     let (cluster, sender) = start(source, &patterns, folder.path());
     let mut owner = occupy_client_ids(&cluster);

@@ -59,7 +59,9 @@ pub(super) fn refresh(cluster: &Cluster, arguments: &[&str]) -> Result<String, S
 fn store_pbkdf2_hashes(postgres: &Postgres, devices: usize, percent: usize) {
     let row = |n: usize| {
         let iterations = NonZeroU32::new(if n % 100 < percent { 100_000 } else { 100 }).unwrap();
-        let (salt, password, mut hash) = (format!("{n:016}"), format!("secret-{n}"), [0; 64]);
+        let salt = format!("{n:016}");
+        let password = format!("secret-{n}");
+        let mut hash = [0; 64];
         ring::pbkdf2::derive(
             ring::pbkdf2::PBKDF2_HMAC_SHA512,
             iterations,

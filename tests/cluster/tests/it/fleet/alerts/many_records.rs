@@ -62,14 +62,17 @@ fn percentiles(mut times: Vec<Duration>) -> [Duration; 3] {
 fn measure(cluster: &Cluster, what: &str, work: impl FnOnce() + Send) -> Duration {
     thread::scope(|scope| {
         let worker = scope.spawn(|| time(work));
-        let (mut latencies, mut failed) = (Vec::new(), 0_usize);
+        let mut latencies = Vec::new();
+        let mut failed = 0_usize;
         while latencies.is_empty() || !worker.is_finished() {
-            let (number, began) = (latencies.len(), Instant::now());
+            let number = latencies.len();
+            let began = Instant::now();
             failed += usize::from(cluster.ask(number % 3, &format!("VIN{number:07}")).is_err());
             latencies.push(began.elapsed());
             deadline::pause();
         }
-        let (took, [p50, p99, max]) = (worker.join().unwrap(), percentiles(latencies));
+        let took = worker.join().unwrap();
+        let [p50, p99, max] = percentiles(latencies);
         println!("{what}: {took:.2?}; status queries: p50 {p50:.1?}, p99 {p99:.1?}, max {max:.1?}, {failed} failed");
         took
     })
@@ -125,7 +128,8 @@ fn lateness(cluster: &Cluster, recorder: &mut Recorder, count: usize, meanwhile:
 
 /// Follows the cursor through all nodes in turn, and returns the number of devices.
 fn read_all_pages(cluster: &Cluster, path: &str, list: &str) -> usize {
-    let (mut seen, mut target) = (HashSet::new(), path.to_owned());
+    let mut seen = HashSet::new();
+    let mut target = path.to_owned();
     for node in (0..cluster.nodes.len()).cycle() {
         let page = get(cluster, node, &target);
         for item in page[list].as_array().unwrap() {
@@ -169,7 +173,8 @@ fn counts_are_fast_and_alerts_are_on_time() {
     let few = lateness(cluster, &mut recorder, 12, || ());
     let many = lateness(cluster, &mut recorder, burst, || ());
     println!("lateness of 12 alerts: {few} ms; of {burst} at once: {many} ms");
-    let (devices, mut all) = (records + burst + 24, Duration::ZERO);
+    let devices = records + burst + 24;
+    let mut all = Duration::ZERO;
     let behind = lateness(cluster, &mut recorder, 12, || {
         all = measure(cluster, "a new rule raises an alert for every device", || {
             put_offline_rule(cluster, "overdue", "all", 1_000);

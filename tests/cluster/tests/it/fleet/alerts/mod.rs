@@ -36,7 +36,8 @@ fn three_nodes() -> Cluster {
 
 /// Sends a management request, and retries while the node is unavailable.
 fn send(cluster: &Cluster, node: usize, method: &str, path: &str, body: &str) -> http::Response {
-    let (authorization, target) = (http::basic(ADMIN.0, ADMIN.1), format!("/api/v1/{path}"));
+    let authorization = http::basic(ADMIN.0, ADMIN.1);
+    let target = format!("/api/v1/{path}");
     let headers = [("Authorization", authorization.as_str())];
     let response = deadline::until(path, TIMEOUT, || {
         let response = http::send_json(cluster.nodes[node].addresses.admin, method, &target, &headers, body)?;

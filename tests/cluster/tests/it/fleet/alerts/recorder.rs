@@ -73,8 +73,10 @@ impl Recorder {
 
     fn record(&mut self, arrived: Ms, event: &Value) {
         let text = |field: &str| event[field].as_str().unwrap_or_default().to_owned();
-        let (id, at) = (event["alert_id"].to_string(), event["timestamp"].as_i64().unwrap());
-        let (rule, client_id) = (text("rule"), text("clientid"));
+        let id = event["alert_id"].to_string();
+        let at = event["timestamp"].as_i64().unwrap();
+        let rule = text("rule");
+        let client_id = text("clientid");
         if event["event"] == "alert.raised" {
             let since = event["since"].as_i64().unwrap();
             let earlier = self.alerts.insert(id, Alert { rule, client_id, since, raised: at, arrived, cleared: None });

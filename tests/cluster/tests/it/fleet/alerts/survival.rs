@@ -60,7 +60,8 @@ fn state(cluster: &Cluster, node: usize) -> Value {
         }
         page["items"].take()
     });
-    let (alerts, counts) = (get(cluster, node, "alerts?limit=100"), get(cluster, node, "fleets/truck/counts"));
+    let alerts = get(cluster, node, "alerts?limit=100");
+    let counts = get(cluster, node, "fleets/truck/counts");
     json!([alerts, counts, definitions])
 }
 
@@ -89,7 +90,8 @@ fn open_alerts_keep_their_ids_through_a_rolling_restart_and_a_restore() {
     let mut meter = cause_alerts(&cluster);
     recorder.await_open(RAISED);
     await_count(&cluster, "truck", "muted_alerts", 2);
-    let (before, raised) = (state(&cluster, 0), recorder.alerts.clone());
+    let before = state(&cluster, 0);
+    let raised = recorder.alerts.clone();
     manage(&cluster, &["backup", "--output", &file]);
 
     for node in ALL {

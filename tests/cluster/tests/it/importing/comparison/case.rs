@@ -37,7 +37,8 @@ impl Case {
             ["mosquitto.conf", "passwords", "acl"].map(|name| folder.join(name));
         let users: BTreeSet<&str> =
             self.clients.iter().map(|client| client.0).filter(|name| !name.is_empty()).collect();
-        let (mut passwords, mut acl) = (String::new(), format!("topic $marker/#\n{}", self.acl));
+        let mut passwords = String::new();
+        let mut acl = format!("topic $marker/#\n{}", self.acl);
         for user in users {
             writeln!(passwords, "{user}:{PASSWORD}").unwrap();
             writeln!(acl, "user {user}\ntopic $marker/#").unwrap();

@@ -61,7 +61,8 @@ fn bridge(random: &mut Random) -> String {
         }
     }
     for _ in 0..=random.below(4) {
-        let (filter, direction) = (random.pick(BRIDGE_FILTERS), random.pick(&["in", "out", "both"]));
+        let filter = random.pick(BRIDGE_FILTERS);
+        let direction = random.pick(&["in", "out", "both"]);
         writeln!(text, "topic {filter} {direction} {}{}", random.below(2), random.pick(PREFIXES)).unwrap();
     }
     text

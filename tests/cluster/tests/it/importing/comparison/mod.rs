@@ -46,7 +46,8 @@ fn compare(case: &Case) {
     println!("comparing {}", case.name);
     let folder = tempfile::tempdir().unwrap();
     let [local, remote] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], ports::free())));
-    let (config, remote_config) = (case.write(folder.path(), local, remote), folder.path().join("remote.conf"));
+    let config = case.write(folder.path(), local, remote);
+    let remote_config = folder.path().join("remote.conf");
     fs::write(&remote_config, open_listener(remote)).unwrap();
     let before = {
         let _brokers = [start_mosquitto(&remote_config, remote), start_mosquitto(&config, local)];

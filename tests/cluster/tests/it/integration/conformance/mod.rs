@@ -149,7 +149,8 @@ fn secrets_are_not_returned_and_do_not_follow_a_new_address(
     settings: &Value,
     connector: &impl Connector,
 ) {
-    let (path, disabled) = (format!("{kind}/secret"), with(settings, &json!({"enabled": false})));
+    let path = format!("{kind}/secret");
+    let disabled = with(settings, &json!({"enabled": false}));
     let stored = api(cluster, 0, "PUT", &path, &with(&disabled, &connector.credentials()));
     assert!(stored.status < 300 && !stored.text().contains(SECRET), "{}", stored.text());
     for route in [kind, &path, &format!("{path}/status"), "audit"] {

@@ -33,7 +33,8 @@ struct Scenario {
 
 #[test]
 fn sinks_fail_independently_and_exported_statuses_converge_to_the_query_result() {
-    let (began, scaled) = (Instant::now(), scale("DEVICES"));
+    let began = Instant::now();
+    let scaled = scale("DEVICES");
     let mut cluster =
         Cluster::start(Options { alone: Some("measures the lag of sinks"), ..Options::server_defaults() });
     let Some(sinks) = Sinks::start("integration::fleet") else { return };
@@ -75,7 +76,8 @@ impl Scenario {
     }
 
     fn connect_fleet(&self, cluster: &Cluster, more_flags: &str) -> Bench {
-        let (devices, interval_ms) = (self.devices, (self.devices * 1_000 / MESSAGES_PER_SECOND_MAX).max(2_000));
+        let devices = self.devices;
+        let interval_ms = (self.devices * 1_000 / MESSAGES_PER_SECOND_MAX).max(2_000);
         let flags = format!("--devices {devices} --interval-ms {interval_ms} --duration-s 900 --keep {more_flags}");
         let mut bench = Bench::start(cluster, ADMIN, &flags);
         bench.wait_for(CONNECTED);
@@ -121,7 +123,8 @@ impl Scenario {
         }
         for name in ALL {
             let sink = monitor.sink(name);
-            let (lag_ms, kb) = (sink.lag_ms_max, sink.bytes_max / 1_000);
+            let lag_ms = sink.lag_ms_max;
+            let kb = sink.bytes_max / 1_000;
             self.print(&format!("sink {name}: lag up to {lag_ms} ms, backlog up to {kb} kB, alarms {:?}", sink.alarms));
             if HEALTHY.contains(&name) {
                 assert!(lag_ms < HEALTHY_LAG_MS_MAX && sink.alarms.is_empty(), "{name}: {sink:?}");
@@ -137,7 +140,9 @@ impl Scenario {
     fn await_equal(&mut self, cluster: &Cluster, after: &str, fleets: u64) -> u64 {
         let is_device =
             |id: &&String| id.starts_with("bench-fleet-") && id.ends_with(|last: char| last.is_ascii_digit());
-        let (devices, began, mut online) = (fleets * self.devices, Instant::now(), 0);
+        let devices = fleets * self.devices;
+        let began = Instant::now();
+        let mut online = 0;
         for name in ALL {
             online = deadline::until(&format!("the statuses in {name} after {after}"), self.timeout, || {
                 let statuses = &self.sinks.read(name, Kind::Events).statuses;

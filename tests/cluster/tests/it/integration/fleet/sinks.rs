@@ -51,7 +51,8 @@ pub(super) struct Sinks {
 
 impl Sinks {
     pub(super) fn start(test: &str) -> Option<Self> {
-        let (mosquitto, kafka) = (Mosquitto::start(test)?, ProxiedKafka::start(test)?);
+        let mosquitto = Mosquitto::start(test)?;
+        let kafka = ProxiedKafka::start(test)?;
         for topic in ["kafka-1", "kafka-2", "slow-1", "slow-2"] {
             kafka.server.create_topic(topic, 3, &[]);
         }

@@ -25,7 +25,8 @@ type InFlight = BTreeMap<u16, (u64, Stage)>;
 /// Publishes the numbers below `count`, a multiple of [`PUBLISHERS`], at the pace that `meanwhile` allows.
 pub(super) fn publish_all(cluster: &mut Cluster, count: u64, meanwhile: impl FnOnce(&mut Cluster, &Pace)) {
     let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
-    let (pace, nodes) = (&Pace::default(), &nodes);
+    let pace = &Pace::default();
+    let nodes = &nodes;
     thread::scope(|scope| {
         let _abort = AbortOnPanic(pace);
         for index in 0..PUBLISHERS {
@@ -51,7 +52,9 @@ pub(super) fn await_acknowledged(pace: &Pace, count: u64) {
 fn publish(nodes: &[SocketAddr], index: u64, count: u64, pace: &Pace) {
     let connect = persistent(Version::V5, &format!("device-{index}")).keep_alive(0);
     let mut nodes = nodes.iter().cycle().skip(index as usize);
-    let (mut in_flight, mut next, mut connection) = (InFlight::new(), 0, None::<Connection>);
+    let mut in_flight = InFlight::new();
+    let mut next = 0;
+    let mut connection = None::<Connection>;
     while (next < count || !in_flight.is_empty()) && pace.abort.load(Ordering::SeqCst) == 0 {
         if in_flight.is_empty() {
             let end = count.min(next + WINDOW).min(pace.allowed.load(Ordering::SeqCst));

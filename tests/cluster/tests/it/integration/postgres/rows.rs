@@ -16,7 +16,8 @@ fn each_message_is_one_row_through_faults_a_pooler_and_a_restore() {
     let Some(mut server) = Postgres::start("exactly one row per message", &PostgresOptions::default()) else { return };
     let Some(pooler) = PgBouncer::start("exactly one row per message", &server) else { return };
     server.query(&format!("{TABLE}; CREATE TABLE pooled (LIKE readings)"));
-    let (mut cluster, count) = (start(cluster_options()), full_size().unwrap_or(ROWS_DEFAULT));
+    let mut cluster = start(cluster_options());
+    let count = full_size().unwrap_or(ROWS_DEFAULT);
     let links = [server.address(), pooler.address()].map(proxy_to);
     connect(&cluster, "readings", RULE, &sink_at(&links[0].address.to_string(), "readings"));
     let quarter = format!("{RULE} WHERE clientid LIKE 'device-_'");

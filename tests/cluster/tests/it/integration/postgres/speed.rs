@@ -16,7 +16,8 @@ fn a_backlog_is_written_at_half_the_rate_of_pgbench() {
     let options = PostgresOptions { settings: vec!["fsync = on".to_owned()], ..PostgresOptions::default() };
     let Some(server) = Postgres::start("the speed of the PostgreSQL sink", &options) else { return };
     server.query(TABLE);
-    let (mut cluster, count) = (start(cluster_options()), full_size().unwrap_or(50 * PUBLISHERS));
+    let mut cluster = start(cluster_options());
+    let count = full_size().unwrap_or(50 * PUBLISHERS);
     let mut sink = sink_at(&server.address(), "readings");
     sink["enabled"] = false.into();
     connect(&cluster, "readings", RULE, &sink);

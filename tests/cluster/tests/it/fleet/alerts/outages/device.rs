@@ -44,10 +44,12 @@ pub(super) async fn run(
     mut mode: watch::Receiver<Mode>,
     rejections: Rejections,
 ) -> Vec<Attempt> {
-    let (username, password) = (format!("device{number}"), format!("secret-{number}"));
+    let username = format!("device{number}");
+    let password = format!("secret-{number}");
     let connect = Connect::new(Version::V311, &client_id(number)).account(Some(&username), Some(&password));
     let backoff = Duration::from_millis(200 + number as u64 * 37 % 1_000);
-    let (mut attempts, mut node) = (Vec::new(), number);
+    let mut attempts = Vec::new();
+    let mut node = number;
     while mode.wait_for(|mode| *mode != Mode::Offline).await.is_ok() {
         node = (node + 1 + number % 2) % nodes.len();
         let mut attempt = Attempt { node, dialed: now(), ..Attempt::default() };
@@ -75,7 +77,8 @@ pub(super) async fn run(
 
 /// Returns `None` if the connection fails before the device is due to leave.
 async fn serve(stream: &mut Stream, mode: &mut watch::Receiver<Mode>, attempt: &mut Attempt) -> Option<()> {
-    let (accepted, publish) = (now(), Publish::new("readings", b"1").at(1, 1).bytes(Version::V311));
+    let accepted = now();
+    let publish = Publish::new("readings", b"1").at(1, 1).bytes(Version::V311);
     attempt.served = Some(span(accepted, accepted));
     loop {
         let current = *mode.borrow_and_update();

@@ -65,7 +65,8 @@ fn prepare(cluster: &Cluster, devices: usize) {
 fn check_counts_at_rest(cluster: &Cluster, modes: &[watch::Sender<Mode>]) {
     let query_all = || -> Vec<(bool, Option<u64>)> {
         let query = |device: usize| {
-            let (id, online) = (client_id(device), *modes[device].borrow() != Mode::Offline);
+            let id = client_id(device);
+            let online = *modes[device].borrow() != Mode::Offline;
             deadline::until(&format!("{id} is online: {online}"), TIMEOUT, || {
                 let answer = cluster.ask(device % 3, &id)?;
                 if answer.online == online { Ok((online, answer.epoch)) } else { Err(format!("{answer:?}")) }
@@ -94,14 +95,17 @@ fn check_counts_at_rest(cluster: &Cluster, modes: &[watch::Sender<Mode>]) {
 
 fn run_rounds(cluster: &mut Cluster, modes: &[watch::Sender<Mode>], seed: u64) -> Vec<Fault> {
     let length = scale("ROUND_S").unwrap_or_default().max(ROUND_S_MIN) as Ms * 1_000;
-    let (mut random, mut injected, began) = (Random(seed), Vec::new(), now());
+    let mut random = Random(seed);
+    let mut injected = Vec::new();
+    let began = now();
     for (device, mode) in modes.iter().enumerate() {
         wait_until(began + device as Ms / 2);
         mode.send_replace(Mode::Publishing);
     }
     await_count(cluster, "all", "online", modes.len());
     for (round, fault) in ROUNDS.into_iter().enumerate() {
-        let (changes, start) = (schedule::changes(&mut random, modes.len(), round, length), now());
+        let changes = schedule::changes(&mut random, modes.len(), round, length);
+        let start = now();
         thread::scope(|scope| {
             scope.spawn(move || {
                 for (at, device, mode) in changes {
@@ -122,7 +126,8 @@ fn run_rounds(cluster: &mut Cluster, modes: &[watch::Sender<Mode>], seed: u64) -
 
 /// Returns the timeline, and the time after which the rules were deleted.
 fn run(cluster: &mut Cluster, modes: &[watch::Sender<Mode>], seed: u64, rejections: &Rejections) -> (Timeline, Ms) {
-    let (answers, is_over) = (&Mutex::new(Vec::<Ms>::new()), &AtomicBool::new(false));
+    let answers = &Mutex::new(Vec::<Ms>::new());
+    let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
         let _stops = StopsThreads::by(|| is_over.store(true, Ordering::SeqCst));
         for address in ALL.map(|node| cluster.nodes[node].addresses.http) {
@@ -141,7 +146,8 @@ fn run(cluster: &mut Cluster, modes: &[watch::Sender<Mode>], seed: u64, rejectio
             Timeline { rejections, ..Timeline::new(injected.clone(), answers) }
         };
         let end = deadline::until("the alerts that the stop postponed are due", TIMEOUT, || {
-            let (so_far, end) = (timeline(), now());
+            let so_far = timeline();
+            let end = now();
             let due = so_far.latest_raise(injected.last().unwrap().whole.end + 2_000);
             if due + 1_000 < end { Ok(end) } else { Err(format!("{so_far:?}")) }
         });
@@ -159,7 +165,8 @@ fn judge(timeline: &Timeline, devices: &[Vec<Attempt>], recorder: &Recorder, end
         let subject = (alert.rule.clone(), alert.client_id.clone());
         alerts.entry(subject).or_default().push(span(alert.raised, alert.cleared.unwrap()));
     }
-    let (mut tallies, mut violations) = (BTreeMap::<String, Tally>::new(), BTreeMap::<String, usize>::new());
+    let mut tallies = BTreeMap::<String, Tally>::new();
+    let mut violations = BTreeMap::<String, usize>::new();
     let mut check = |rule: &str, id: &str, expected: Expectation, attempts: &[Attempt]| {
         let own = alerts.remove(&(rule.to_owned(), id.to_owned())).unwrap_or_default();
         if let Err(violation) = tallies.entry(rule.to_owned()).or_default().check(&expected, &own, end) {
@@ -184,7 +191,8 @@ fn judge(timeline: &Timeline, devices: &[Vec<Attempt>], recorder: &Recorder, end
         check(site, "", oracle::share(timeline, &members), &[]);
     }
     for (rule, Tally { alerts, required, forbidden, in_margin }) in &tallies {
-        let (required, forbidden) = (required.len(), forbidden.len());
+        let required = required.len();
+        let forbidden = forbidden.len();
         println!(
             "{rule}: {alerts} alerts; cases: {required} must raise, {forbidden} must not, {in_margin} in the margin"
         );
@@ -219,7 +227,8 @@ fn assert_not_vacuous(timeline: &Timeline, tallies: &BTreeMap<String, Tally>) {
 
 #[test]
 fn the_alerts_are_those_that_the_schedule_implies() {
-    let (count, seed) = (scale("DEVICES").unwrap_or_default().max(DEVICES_MIN) as usize, scale("SEED").unwrap_or(1));
+    let count = scale("DEVICES").unwrap_or_default().max(DEVICES_MIN) as usize;
+    let seed = scale("SEED").unwrap_or(1);
     println!("{count} devices, seed {seed}");
     assert!(open_files::raised() > count + 500, "the limit of open files is too low");
     let mut cluster = three_nodes();

@@ -122,9 +122,11 @@ fn end_of_silence(timeline: &Timeline, attempts: &[Attempt], from: Ms) -> Ms {
 
 pub(super) fn flapping(timeline: &Timeline, attempts: &[Attempt], count: usize, window: Ms) -> Expectation {
     // The periods in which each disconnect is in the window.
-    let (mut possible, mut certain) = (Vec::new(), Vec::new());
+    let mut possible = Vec::new();
+    let mut certain = Vec::new();
     for attempt in attempts.iter().filter(|attempt| !timeline.was_cut(attempt) && !timeline.was_unreachable(attempt)) {
-        let (earliest, latest) = (attempt.served.map_or(attempt.dialed, |it| it.end), timeline.latest_end(attempt));
+        let earliest = attempt.served.map_or(attempt.dialed, |it| it.end);
+        let latest = timeline.latest_end(attempt);
         possible.push(span(earliest, timeline.latest(latest + window)));
         if timeline.was_released(attempt) && !timeline.is_near_recovery(latest) {
             certain.push(span(timeline.latest(latest), earliest + window));

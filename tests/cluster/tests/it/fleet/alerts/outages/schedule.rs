@@ -36,7 +36,8 @@ pub(super) fn changes(random: &mut Random, devices: usize, round: usize, length:
     for device in 0..devices {
         // A threshold that starts then is reached during the fault.
         let before_fault = length / 2 - 9_000 + below(3_000);
-        let (start, duration) = (below(length), 1_000 + below(25_000));
+        let start = below(length);
+        let duration = 1_000 + below(25_000);
         let own = match (device % 20, round) {
             (0, 0) | (1, 1) => vec![(before_fault, Mode::Offline)],
             (0, 1) => vec![(length - 1 - below(2_000), Mode::Publishing)],

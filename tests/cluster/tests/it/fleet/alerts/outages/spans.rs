@@ -34,7 +34,9 @@ pub(super) fn overlap(count: usize, spans: &[Span]) -> Vec<Span> {
     let valid = spans.iter().filter(|one| one.length() >= 0);
     let mut edges: Vec<(Ms, bool)> = valid.flat_map(|one| [(one.start, false), (one.end, true)]).collect();
     edges.sort_unstable();
-    let (mut periods, mut depth, mut start) = (Vec::new(), 0, 0);
+    let mut periods = Vec::new();
+    let mut depth = 0;
+    let mut start = 0;
     for (time, is_end) in edges {
         if is_end {
             periods.extend((depth == count).then_some(span(start, time)));

@@ -67,9 +67,11 @@ fn comparing_a_correct_table_is_paced_and_writes_no_row() {
     // Between two moments in the same phase, every record is looked up once.
     let shortest = Duration::from_secs_f64(records as f64 / ROWS_PER_SECOND_MAX);
     let before = await_lookups(&server, counters(&server)[0] + 1.0, RECOVERY);
-    let (began, cpu_ms) = (Instant::now(), usage::cpu_ms(cluster));
+    let began = Instant::now();
+    let cpu_ms = usage::cpu_ms(cluster);
     let after = await_lookups(&server, before[0] + records as f64, RECOVERY + shortest * 3);
-    let (period, node_ms) = (began.elapsed(), (usage::cpu_ms(cluster) - cpu_ms) as f64);
+    let period = began.elapsed();
+    let node_ms = (usage::cpu_ms(cluster) - cpu_ms) as f64;
     let [lookups, scanned, busy_ms, buffers, wal] =
         [0, 1, 2, 3, 4].map(|at| (after[at] - before[at]) / period.as_secs_f64());
     println!("{records} records, {rows} rows: a period of {period:.1?}, including a pause of {PAUSE:?}");

@@ -52,13 +52,15 @@ struct Devices<'a> {
 }
 
 fn connect_device(cluster: &Cluster, number: usize) -> Option<Connection> {
-    let (place, id) = (number % cluster.nodes.len(), format!("device-{number}"));
+    let place = number % cluster.nodes.len();
+    let id = format!("device-{number}");
     Some(deadline::until("a device connects", RECOVERY, || cluster.try_connect(place, &id)))
 }
 
 impl<'a> Devices<'a> {
     fn connect(cluster: &'a Cluster, count: usize, random: Random) -> Self {
-        let (mut connections, share) = (Vec::from_iter((0..count).map(|_| None)), count.div_ceil(CONNECTING_THREADS));
+        let mut connections = Vec::from_iter((0..count).map(|_| None));
+        let share = count.div_ceil(CONNECTING_THREADS);
         thread::scope(|scope| {
             for (part, slots) in connections.chunks_mut(share).enumerate() {
                 let numbered = slots.iter_mut().zip(part * share..);
@@ -94,7 +96,8 @@ impl<'a> Devices<'a> {
             self.come_and_go_for(TURN);
             let rested = Instant::now();
             loop {
-                let (is_last, result) = (rested.elapsed() >= TURN / 4, compare(self.cluster, server));
+                let is_last = rested.elapsed() >= TURN / 4;
+                let result = compare(self.cluster, server);
                 if result.is_ok() || is_last {
                     return result;
                 }
@@ -116,7 +119,8 @@ fn damage(random: &mut Random, round: usize) -> String {
 #[test]
 fn a_damaged_table_equals_the_status_query_again_within_a_minute() {
     let Some(server) = Postgres::start("a damaged status table", &PostgresOptions::default()) else { return };
-    let (count, seed) = (scale("DEVICES").unwrap_or(120) as usize, scale("SEED").unwrap_or(1));
+    let count = scale("DEVICES").unwrap_or(120) as usize;
+    let seed = scale("SEED").unwrap_or(1);
     assert!(open_files::raised() > count, "the limit of open files is too low");
     let cluster = &Cluster::start(Options { server_defaults: scale("DEVICES").is_some(), ..Options::beside_others() });
     create_table(cluster, &server);
@@ -135,13 +139,15 @@ fn a_damaged_table_equals_the_status_query_again_within_a_minute() {
 
     let mut random = Random(seed);
     for round in 0..scale("ROUNDS").unwrap_or(1) as usize {
-        let (sql, events) = (damage(&mut random, round), devices.events);
+        let sql = damage(&mut random, round);
+        let events = devices.events;
         thread::scope(|scope| {
             let session = scope.spawn(|| server.query(&sql));
             devices.come_and_go(|| session.is_finished());
         });
         let took = devices.await_equal(&server);
-        let (events, rows) = (devices.events - events, repaired());
+        let events = devices.events - events;
+        let rows = repaired();
         println!("seed {seed}, round {round}: equal after {took:.1?} and {events} events; {rows} rows repaired so far");
         assert!(took <= CONVERGENCE_MAX, "{sql}");
     }
@@ -154,7 +160,8 @@ fn a_typed_key_a_condition_and_a_generated_id_leave_no_wrong_row() {
     let cluster = &Cluster::start(Options { nodes: 1, replicas: 1, ..Options::beside_others() });
     server.query("CREATE TABLE typed (clientid uuid PRIMARY KEY, online boolean, timestamp timestamptz)");
     let mut sink = sink_at(&server.address(), "typed");
-    (sink["upsert_key"], sink["online_column"]) = (json!(["clientid"]), json!("online"));
+    sink["upsert_key"] = json!(["clientid"]);
+    sink["online_column"] = json!("online");
     let sql = r#"SELECT * FROM "$events/client_connected", "$events/client_disconnected" WHERE username <> 'other'"#;
     connect(cluster, "typed", sql, &sink);
     let id = "6F9619FF-8B86-4011-B42D-00C04FC964FF";

@@ -23,7 +23,8 @@ fn busiest_leader(cluster: &Cluster) -> usize {
 fn after_the_fleet_benchmark_with_faults_the_table_equals_the_status_query() {
     let Some(mut server) = Postgres::start(TEST, &PostgresOptions::default()) else { return };
     let Some(mut pooler) = PgBouncer::start(TEST, &server) else { return };
-    let (devices, is_scaled) = (scale("DEVICES").unwrap_or(60), scale("DEVICES").is_some());
+    let devices = scale("DEVICES").unwrap_or(60);
+    let is_scaled = scale("DEVICES").is_some();
     let mut cluster = Cluster::start(Options { server_defaults: is_scaled, ..Options::beside_others() });
     // These have no later event, so only the load can add them.
     (0..20).for_each(|number| drop(cluster.connect(0, &format!("parked-{number}"))));

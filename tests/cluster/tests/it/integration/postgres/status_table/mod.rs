@@ -25,8 +25,10 @@ fn create_table(cluster: &Cluster, server: &Postgres) {
 fn compare(cluster: &Cluster, server: &Postgres) -> Result<Vec<String>, String> {
     let parse = |line: &str| serde_json::from_str::<(String, Value)>(line).unwrap();
     let rows: BTreeMap<_, _> = server.try_query(ROWS)?.lines().map(parse).collect();
-    let (address, authorization) = (cluster.nodes[0].addresses.http, http::basic(ADMIN.0, ADMIN.1));
-    let (headers, mut next) = ([("Authorization", authorization.as_str())], Some(String::new()));
+    let address = cluster.nodes[0].addresses.http;
+    let authorization = http::basic(ADMIN.0, ADMIN.1);
+    let headers = [("Authorization", authorization.as_str())];
+    let mut next = Some(String::new());
     while let Some(cursor) = next {
         let response = http::send_json(address, "GET", &format!("/clients?limit=1000{cursor}"), &headers, "")?;
         let page = json_of(&response);
